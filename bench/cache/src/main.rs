@@ -113,7 +113,7 @@ async fn measure_stores(objects: &Objects, samples: &mut Samples) {
     }
 }
 
-/// The procedure of the design documents, as `cargo bench` has it: on a new cache, all objects by `lookup`, then by `lookup_zero_copy`.
+/// The first passes, as `cargo bench` has them: on a new cache, all objects by `lookup`, then by `lookup_zero_copy`.
 async fn print_first_passes(objects: &Objects) {
     let mut regular = Vec::new();
     let mut zero_copy = Vec::new();

@@ -1,4 +1,4 @@
-//! Exports this crate's API under the names used in the project's design documents.
+//! Other names for the pools and their buffers. Code that does not use these names needs only the root of the crate.
 //!
 //! Most items are re-exports. The rest exist only for compatibility: explicit deallocation is unnecessary because a dropped buffer returns
 //! to its pool, and [`BufferPool::stats`](crate::BufferPool::stats) provides the statistics of every pool.

@@ -20,7 +20,7 @@ fn main() {
     divan::main();
 }
 
-/// The procedure of the design documents: store all objects, time `lookup`, then time `lookup_zero_copy`. Stores bypass the page cache,
+/// The first passes over a new cache: store all objects, time `lookup`, then time `lookup_zero_copy`. Stores bypass the page cache,
 /// so the first pass reads the disk and verifies for both.
 #[divan::bench_group(sample_count = 5, sample_size = 1)]
 mod cache_first_passes {

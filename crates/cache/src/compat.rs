@@ -1,4 +1,4 @@
-//! A compatibility API with the names and signatures used in the design documents.
+//! The cache for programs that hold sockets as raw descriptors. Otherwise prefer the crate's own handle, which borrows the socket.
 //!
 //! [`RawDiskCache`] is a thin handle of [the cache](crate::RawDiskCache). It differs in three things: it takes a raw descriptor as a
 //! socket, its settings have two fields, and its statistics include those of the zero-copy paths. It has all other methods through

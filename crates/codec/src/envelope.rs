@@ -39,8 +39,8 @@ pub struct MessageMetadata {
 
 /// A value to send, with its metadata.
 ///
-/// [`compat::ZeroCopyMessage`](crate::compat::ZeroCopyMessage) is a similar type, with the name and shape given in the project's design
-/// documents. Its documentation lists the differences.
+/// [`compat::ZeroCopyMessage`](crate::compat::ZeroCopyMessage) is a similar type for any rkyv payload.
+/// Its documentation lists the differences.
 ///
 /// ```
 /// use straightway_codec::event::Gap;

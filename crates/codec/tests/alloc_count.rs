@@ -80,7 +80,7 @@ fn messages_that_arrive_whole_are_read_without_allocating() {
     assert_eq!(count, 0);
 }
 
-/// The specification's bar: less than 100 KB of overhead for 1,000 messages in flight.
+/// Less than 100 KB of overhead for 1,000 messages in flight.
 #[test]
 fn a_thousand_messages_in_flight_cost_little_beside_their_bytes() {
     let encoder = encoder(OptimizerMode::On);

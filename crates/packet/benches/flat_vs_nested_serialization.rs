@@ -51,7 +51,7 @@ mod flat_vs_nested {
         measure(bencher, |message| Vec::<Vec<u8>>::from(message));
     }
 
-    /// Flattened by an iterator, as in the design documents.
+    /// Flattened by an iterator.
     #[divan::bench]
     fn nested_then_flattened(bencher: Bencher<'_, '_>) {
         measure(bencher, |message| {

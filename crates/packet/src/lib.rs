@@ -18,7 +18,7 @@
 //! fragment  IPv4 and IPv6 fragments, made and put together again within bounds
 //! batch     many datagrams by one system call (Linux), one by one elsewhere
 //! capture   the kernel's ring of packets, and files of them: pcap, and pcapng to read
-//! compat    the names of the design documents
+//! compat    messages and received datagrams as vectors
 //! xdp       frames past the kernel's stack (Linux, feature `xdp`)
 //! ```
 //! *Knows:* packets, and the system calls that move them. *Does not know:* their purpose. `view`, `build`, `overlay` and

@@ -1,4 +1,4 @@
-//! The names of the design documents, in their shapes.
+//! The names and signatures of the module `compat`.
 use std::io::Write;
 
 use straightway_buffer::compat::buffer_pool::{get_buffer, return_buffer};

@@ -1,7 +1,6 @@
-//! Alternative methods, under the names used in the design documents. Methods that also need different signatures are in [`crate::compat`].
+//! Methods that map or send a whole object in one call.
 //!
-//! These methods exist for programs that use those names. The cache itself does not need them, because [`RawDiskCache::open`] returns an
-//! [`Object`](crate::Object), which offers the same operations and more.
+//! For ranges and metadata, [`RawDiskCache::open`] returns an [`Object`](crate::Object).
 use bytes::Bytes;
 use rustix::fd::AsFd;
 

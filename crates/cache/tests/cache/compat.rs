@@ -1,4 +1,4 @@
-//! The module `compat`, called as the design documents call it.
+//! The names and signatures of the module `compat`.
 use std::error::Error;
 use std::time::Duration;
 

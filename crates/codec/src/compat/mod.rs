@@ -1,7 +1,10 @@
-//! An alternative API that encodes any rkyv type into a plain `Vec<u8>`. Its names and signatures follow the project's design documents.
+//! An alternative API that encodes any rkyv type into a plain `Vec<u8>`.
 //!
 //! A type only has to derive rkyv's traits. It needs no [name, version or example](crate#messages), no serde and no buffer
 //! pool, and it may hold `Rc` and `Arc`. The bytes are a bare archive, the same as those of `rkyv::to_bytes`.
+//!
+//! [`ZeroCopySystem`] adds checks of the type, compression, caching and a fallback to JSON. Prefer the root of the crate to encode without
+//! allocating, to convert between versions, or to route messages by their headers.
 //!
 //! ```
 //! use straightway_codec::compat::*;

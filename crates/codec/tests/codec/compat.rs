@@ -1,4 +1,4 @@
-//! The module `compat`, used as the design documents show it.
+//! The names, signatures and behaviour of the module `compat`.
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::rc::Rc;

@@ -17,7 +17,7 @@ fn traverse(event: &ArchivedEvent) -> usize {
     sum + event.tags.iter().map(|tag| tag.chars().count()).sum::<usize>()
 }
 
-/// The acceptance test of the specification: 10,000 mutated valid messages.
+/// Reads 10,000 mutated valid messages.
 #[test]
 fn ten_thousand_mutated_messages_are_refused_or_valid() {
     let pool = BufferPool::new(PoolConfig::tiered()).expect("a pool");

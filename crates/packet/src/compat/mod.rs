@@ -1,4 +1,4 @@
-//! Exports this crate's API under the names used in the project's design documents.
+//! The messages, builders and batches, for code that passes packets as vectors. The rest of the crate avoids those allocations.
 //!
 //! Most are the crate's own items. The others are alternative forms that the rest of the crate does not need: a vector for each field
 //! of a message, answers that hold their bytes in any of several forms, and received datagrams in a vector. The pools are in

@@ -1,4 +1,4 @@
-//! The names and calls of the design documents, in their shapes.
+//! The names and signatures of the module `compat`.
 use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A compatibility API with the types and functions from the design document *Zero-Copy Message Handling Optimizations*.
+//! One call for each whole message. Prefer the rest of the crate to set limits or to work with frames.
 //!
 //! In this module, messages and RPC calls are values that own or borrow their data. Each function reads, writes or handles one of them with
 //! the default settings. The rest of the crate does not use this module, and works with [`Frame`](crate::Frame), views into its bytes, and

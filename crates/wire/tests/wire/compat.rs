@@ -1,4 +1,4 @@
-//! The module `compat`, called in the shapes of its design document.
+//! The names and signatures of the module `compat`.
 use std::borrow::Cow;
 use std::time::Duration;
 
