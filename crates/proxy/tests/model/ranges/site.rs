@@ -45,6 +45,7 @@ use crate::threads;
 pub(super) const LEN: usize = 2_200_000;
 /// The offset of the byte that a faulty hub changes.
 pub(super) const WRONG_AT: usize = 1_600_000;
+pub(super) const LEAD_LEN: usize = 8 << 10;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, ProxyError>;
 
@@ -104,8 +105,10 @@ pub(super) struct Site {
     pub(super) lost_calls: watch::Sender<usize>,
     /// This member takes calls about trackers, which then never end.
     pub(super) frozen: Mutex<Option<u64>>,
-    /// The bytes of the hub's bodies.
+    /// The bytes of the hub's bodies, without leads.
     pub(super) sent: Mutex<usize>,
+    /// The bytes of leads, which any range by S3 gets if it is late.
+    pub(super) sent_as_leads: Mutex<usize>,
     /// The bytes of the ranges that each member has sent to the others.
     pub(super) passed_on: Mutex<BTreeMap<usize, u64>>,
     /// The owners of the first slices. The other slices go round the members.
@@ -205,6 +208,7 @@ impl Site {
             lost_calls: watch::Sender::new(0),
             frozen: Mutex::default(),
             sent: Mutex::default(),
+            sent_as_leads: Mutex::default(),
             passed_on: Mutex::default(),
             owners: Mutex::default(),
             delegate_trouble: Mutex::default(),
@@ -385,7 +389,8 @@ impl Site {
         }
         let mut body = self.file[bytes.clone()].to_vec();
         if request.method == Method::GET {
-            *self.sent.lock() += body.len();
+            let sent = if body.len() == LEAD_LEN { &self.sent_as_leads } else { &self.sent };
+            *sent.lock() += body.len();
             if bytes.contains(&self.wrong_at) && self.is_wrong(body.len()) {
                 body[self.wrong_at - bytes.start] ^= 1;
             }

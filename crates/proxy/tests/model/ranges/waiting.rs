@@ -7,7 +7,7 @@ use http::Response;
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
-use super::site::{Body, Fault, HubFile, LEN, Site};
+use super::site::{Body, Fault, HubFile, LEAD_LEN, LEN, Site};
 use super::{LONG_SLICE, Outcome, SITES, read};
 
 const WAITING: Range<usize> = 600_000..1_900_000;
@@ -31,10 +31,8 @@ fn ranges_that_wait_share_one_lead() {
         Site::run(members, slice_len, async |site| {
             site.pauses_at.send_replace(Some(WAITING.start - 1));
             let first = begin(site).await;
-            let sent = *site.sent.lock();
             let others = join_all([begin(site), begin(site)]).await;
-            // With short slices, a member also fetches ahead, and repeats a slice that lags.
-            assert!(slice_len != LONG_SLICE || *site.sent.lock() == sent);
+            assert_eq!(*site.sent_as_leads.lock(), LEAD_LEN);
             site.pauses_at.send_replace(None);
             for response in others.into_iter().chain([first]) {
                 let rest = response.collect().await.expect("no cut").to_bytes();
