@@ -132,7 +132,7 @@ impl PurgeArgs {
                 format!("{purged_count}{or_more} object{plural} purged")
             })?;
         }
-        if purged_count == 0 && is_complete {
+        if purged_count == 0 && is_complete && kept_names.is_empty() {
             report_no_match(global, &input, name)?;
         }
         Ok(())
