@@ -3,14 +3,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::stream;
-use http::header::RANGE;
+use futures_util::{FutureExt as _, stream};
+use http::header::{CONTENT_RANGE, IF_RANGE, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 use straightway_caching::range::{Decision, decide};
 use tokio::time::Instant;
 
 use super::blocks::BlockReader;
-use super::decision::RangeCheck;
+use super::decision::{RangeCheck, resumes_at_end};
 use super::file::CheckedFile;
 use super::range::ChecksummedRange;
 use super::resumed::ResumedDownload;
@@ -21,6 +21,7 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::extent::content_range_of;
+use crate::ranges::unsatisfied_range;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::range_trackers::RangeTrackerId;
 use crate::upstream::OriginError;
@@ -66,16 +67,8 @@ impl HttpCache {
             // In a cluster, the member that serves the client verifies.
             RangeCheck::Verify if !request.client.is_member => Some(Box::pin(download().respond())),
             RangeCheck::Verify | RangeCheck::None => None,
-            RangeCheck::SendWhole => {
-                let mut whole = request.subrequest(Method::GET, request.headers.clone());
-                whole.headers.remove(RANGE);
-                Some(download().read(whole))
-            }
-            RangeCheck::Refuse => {
-                let refusal =
-                    error_response(request, StatusCode::PRECONDITION_FAILED, CORRUPT_START_MESSAGE);
-                Some(Box::pin(async { Ok(refusal) }))
-            }
+            RangeCheck::SendWhole => Some(Box::pin(send_whole(download()))),
+            RangeCheck::Refuse => Some(Box::pin(refuse(download()).map(Ok))),
         }
     }
 
@@ -177,6 +170,44 @@ impl CheckedFile {
             ..response
         })
     }
+}
+
+/// Answers a range with the whole file, or with 416 if its length shows that the client has all of it.
+async fn send_whole(download: ResumedDownload) -> Result<ProxyResponse, ProxyError> {
+    let request = &download.request;
+    let mut whole = request.subrequest(Method::GET, request.headers.clone());
+    let range = whole.headers.remove(RANGE).filter(|_| !request.headers.contains_key(IF_RANGE));
+    let whole = download.read(whole).await?;
+    let len = match &whole.body {
+        ProxyBody::Stored(body) => Some(body.range.end),
+        ProxyBody::Bytes(bytes) => Some(bytes.len() as u64),
+        ProxyBody::Stream(body) => body.content_length(),
+        ProxyBody::Empty | ProxyBody::Unsatisfiable(_) => None,
+    };
+    if whole.head.status() == StatusCode::OK
+        && let Some((range, len)) = range.zip(len)
+        && resumes_at_end(range.as_bytes(), len)
+    {
+        let mut response = ProxyResponse::no_content(request);
+        *response.head.status_mut() = StatusCode::RANGE_NOT_SATISFIABLE;
+        response.head.headers_mut().insert(CONTENT_RANGE, unsatisfied_range(len));
+        response.body = ProxyBody::Unsatisfiable(len);
+        return Ok(response);
+    }
+    Ok(whole)
+}
+
+/// Answers a range with 412, unless the client has the whole file.
+async fn refuse(download: ResumedDownload) -> ProxyResponse {
+    let request = download.request.clone();
+    // A package has no name entry, so only its response tells its length.
+    if request.expected_len().is_none()
+        && let Ok(response) = send_whole(download).await
+        && matches!(response.body, ProxyBody::Unsatisfiable(_))
+    {
+        return response;
+    }
+    error_response(&request, StatusCode::PRECONDITION_FAILED, CORRUPT_START_MESSAGE)
 }
 
 fn error_response(

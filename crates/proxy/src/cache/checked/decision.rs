@@ -59,6 +59,11 @@ pub(super) fn completes_download(range: &Range<u64>, len: u64, client: RangeClie
     range.end == len && !may_be_footer
 }
 
+/// Whether the `Range` header `range` comes from a client that has exactly `len` bytes. One with more has got a longer, wrong file.
+pub(super) fn resumes_at_end(range: &[u8], len: u64) -> bool {
+    range == format!("bytes={len}-").as_bytes()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

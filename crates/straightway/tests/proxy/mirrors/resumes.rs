@@ -67,6 +67,30 @@ fn a_wrong_digest_outlasts_a_restart_and_wget_gets_no_whole_file() {
 }
 
 #[test]
+fn a_complete_file_gets_416_after_a_wrong_digest() {
+    for kind in KINDS {
+        let (service, mirror, body) = start(kind);
+        let path = service.path(0);
+        let resume = |agent: &str, offset: usize| {
+            let range = format!("range: bytes={offset}-");
+            mirror.get(&path, &[&range, &format!("user-agent: {agent}")]).status
+        };
+        service.state().wrong_downloads = 1;
+        mirror.check_cut(&path);
+        mirror.wait_until_idle();
+        for state in ["cold", "stored"] {
+            for agent in ["Wget/1.21.3", "curl/7.88.1"] {
+                assert_eq!(resume(agent, LEN), 416, "{kind:?} {state} {agent}");
+            }
+            mirror.check(&path, &[], &body);
+        }
+        assert_eq!(resume("Wget/1.21.3", LEN - 1), 412, "{kind:?}");
+        // No index tells the length of a package, so the wrong file may have been longer.
+        assert!(kind != Kind::Npm || resume("Wget/1.21.3", LEN + 1) == 412);
+    }
+}
+
+#[test]
 fn a_right_rest_fetches_each_slice_once_and_is_then_sent_without_a_copy() {
     for kind in KINDS {
         let (service, mirror, body) = start(kind);
