@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::body::fallback::{OnOutage, OriginFallback, ResumedBody};
 use crate::body::progress::{BodyProgress, new_checksum};
-use crate::body::service::BodyService;
+use crate::body::service::{BodyService, log_checksum_mismatch};
 use crate::body::straggler::StragglerSignal;
 use crate::checksums::{ChecksumVerifier, VerifiedChecksums};
 use crate::extent::{content_range_of, is_partial};
@@ -270,7 +270,8 @@ impl OriginStream {
     fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
         if self.checksums.as_mut().is_some_and(|checksums| !checksums.verify_next(bytes)) {
-            return Err(self.bodies.report_checksum_mismatch(&self.request));
+            self.bodies.record_corrupt_delivery(&self.request);
+            return Err(log_checksum_mismatch(&self.request));
         }
         Ok(())
     }

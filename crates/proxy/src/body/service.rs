@@ -163,16 +163,6 @@ impl BodyService {
         self.record_corrupt_delivery(request);
     }
 
-    /// Logs that transferred bytes do not match the checksum of the verified body, and returns the error for their readers.
-    pub(crate) fn report_checksum_mismatch(&self, request: &ProxyRequest) -> OriginError {
-        tracing::error!(
-            url = &*request.logged_url(),
-            "a download is cut because its bytes differ from the verified file; check the network between the members"
-        );
-        self.record_corrupt_delivery(request);
-        OriginError::WrongDigest
-    }
-
     /// Records that clients may have received corrupt bytes of this body, so that they cannot resume and complete a corrupt file. Also
     /// notifies the other members, because a client may resume at any of them.
     pub(crate) fn record_corrupt_delivery(&self, request: &ProxyRequest) {
@@ -239,4 +229,13 @@ impl BodyService {
     pub(crate) fn digest_mismatches(&self) -> u64 {
         self.wrong_digests.load(Ordering::Relaxed)
     }
+}
+
+/// Logs that transferred bytes do not match the checksum of the verified body, and returns the error for their readers.
+pub(crate) fn log_checksum_mismatch(request: &ProxyRequest) -> OriginError {
+    tracing::error!(
+        url = &*request.logged_url(),
+        "a download is cut because its bytes differ from the verified file; check the network between the members"
+    );
+    OriginError::WrongDigest
 }

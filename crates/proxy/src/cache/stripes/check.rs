@@ -24,6 +24,7 @@ use super::source::StripeSource;
 use super::verified::VerifiedRead;
 use crate::body::fallback::OriginFallback;
 use crate::body::fill::reader::RANGE_DIGEST_TIMEOUT;
+use crate::body::service::log_checksum_mismatch;
 use crate::checksums::SliceChecksum;
 use crate::logged::LoggedResult as _;
 use crate::request::WARM_HEADER;
@@ -148,7 +149,9 @@ impl DigestCheckHandle {
     pub(super) async fn report_checksum_mismatch(&self) -> OriginError {
         let OriginFallback { bodies, request, head, .. } = &self.source.fallback;
         self.progress.send_modify(|state| state.has_new_slice = true);
-        let error = bodies.report_checksum_mismatch(request);
+        let error = log_checksum_mismatch(request);
+        bodies.corrupt_deliveries.record(request.body_identifiers());
+        // Wait for the members, so that they know before the client is cut and resumes at one of them.
         self.source
             .cache
             .call_members(request, head, StripeRole::Damaged, |member| member.is_some())
