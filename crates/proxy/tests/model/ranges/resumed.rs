@@ -6,7 +6,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
-use super::site::{Body, Fault, HubFile, LEN, Site, WRONG_AT};
+use super::site::{Body, Fault, HubFile, LEN, MemberTrouble, Site, WRONG_AT};
 use super::{SHORT_SLICE, SITES, finish_checks, read_plainly, settle};
 
 const WGET: &str = "Wget/1.21.3";
@@ -126,4 +126,29 @@ fn a_slice_that_is_lost_from_a_verified_rest_is_checked_when_it_returns() {
             );
         });
     }
+}
+
+#[test]
+fn the_head_does_not_wait_for_the_start_of_the_file() {
+    for is_storable in [true, false] {
+        Site::run_with(HubFile { is_storable, ..WRONG_START }, 1, SHORT_SLICE, async |site| {
+            *site.late_heads.lock() = (0..1, Duration::from_secs(8));
+            let response = timeout(Duration::from_secs(6), ask_from(site, 0, HF, HELD)).await;
+            assert!(bytes_until_cut(response.expect("a head")).await == site.file[HELD..]);
+        });
+    }
+}
+
+#[test]
+fn each_member_learns_once_of_a_slice_that_was_damaged_on_its_way() {
+    Site::run(3, SHORT_SLICE, async |site| {
+        *site.owners.lock() = vec![0, 1, 2, 0, 1, 2];
+        read_plainly(site, 0, None).await;
+        finish_checks(site).await;
+        *site.owner_trouble.lock() = Some(MemberTrouble::Flip);
+        assert!(bytes_until_cut(site.get(1, None, false).await).await.len() < LEN);
+        assert_eq!(ask_from(site, 2, WGET, HELD).await.status(), 412);
+        finish_checks(site).await;
+        assert_eq!(*site.damage_notices.lock(), 2);
+    });
 }

@@ -1,4 +1,6 @@
 //! [`Site`]: a hub with one file, and the proxies of its mirror. Their clock moves only while the threads of the caches rest.
+mod hub;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::{pending, ready};
@@ -12,9 +14,9 @@ use data_encoding::HEXLOWER;
 use futures_util::future::BoxFuture;
 use futures_util::stream::once;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, RANGE};
 use http::request::Parts;
-use http::{Extensions, Method, Request, Response, StatusCode};
+use http::{Extensions, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -26,7 +28,6 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use straightway_cache::{IoMode, RawDiskCache};
-use straightway_caching::range::{Decision, decide};
 use straightway_proxy::route::RouteSettings;
 use straightway_proxy::{
     ClientInfo, MEMBER_AUTH_HEADER, Membership, OriginClient, PeerMember, Proxy, ProxyCall,
@@ -76,6 +77,14 @@ pub(super) enum Fault {
     ShortRanges,
 }
 
+/// What the hub does when it is asked for a lead.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LeadTrouble {
+    Refused,
+    /// Promises the same digest, but with another `ETag`.
+    OtherTag,
+}
+
 /// What a member does when it is asked for a slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberTrouble {
@@ -86,6 +95,8 @@ pub(super) enum MemberTrouble {
     Stall,
     /// Breaks off in the middle of the body.
     Cut,
+    /// Changes a byte of the body.
+    Flip,
 }
 
 #[derive(Debug)]
@@ -98,6 +109,11 @@ pub(super) struct Site {
     pub(super) pauses_at: watch::Sender<Option<usize>>,
     /// While this is set, the hub breaks off before the first byte of each body, and records the offset at which it should have ended.
     pub(super) broken_ends: Mutex<Option<Vec<usize>>>,
+    /// The hub waits for this time before the head of a body that begins at one of these offsets, unless that is a lead.
+    pub(super) late_heads: Mutex<(Range<usize>, Duration)>,
+    pub(super) lead_trouble: Mutex<Option<LeadTrouble>>,
+    /// The notices to members that a client may have wrong bytes.
+    pub(super) damage_notices: Mutex<usize>,
     /// The calls about trackers between these members and the others get lost.
     pub(super) cut_off: Mutex<Vec<u64>>,
     /// Whether the members that are cut off know it.
@@ -130,7 +146,8 @@ pub(super) struct Site {
     pub(super) digest: String,
     wrong_at: usize,
     folder: PathBuf,
-    route: RouteSettings,
+    /// A change takes effect at a restart.
+    pub(super) route: Mutex<RouteSettings>,
     members: Vec<PeerMember>,
     proxies: Mutex<Vec<Arc<Proxy>>>,
 }
@@ -203,6 +220,9 @@ impl Site {
             withholds_end: watch::Sender::new(false),
             pauses_at: watch::Sender::new(None),
             broken_ends: Mutex::default(),
+            late_heads: Mutex::default(),
+            lead_trouble: Mutex::default(),
+            damage_notices: Mutex::default(),
             cut_off: Mutex::default(),
             is_cut_known: Mutex::default(),
             lost_calls: watch::Sender::new(0),
@@ -222,7 +242,7 @@ impl Site {
             is_absence_known: Mutex::default(),
             wrong_at: hub_file.wrong_at,
             folder: folder.to_owned(),
-            route,
+            route: Mutex::new(route),
             members,
             proxies: Mutex::default(),
         });
@@ -243,7 +263,8 @@ impl Site {
         let clients = vec![OriginClient::new(tls_config(&[], false).expect("TLS settings"))];
         let view: Arc<dyn Membership> = Arc::new(View { site: self.clone(), id: at as u64, life });
         let cluster = (self.members.len() > 1).then_some(view);
-        let proxy = Proxy::new(Routes::new(vec![self.route.clone()]), store, clients, cluster);
+        let proxy =
+            Proxy::new(Routes::new(vec![self.route.lock().clone()]), store, clients, cluster);
         proxy.open_journals(&self.data_dir(at));
         Arc::new(proxy)
     }
@@ -337,6 +358,7 @@ impl Site {
         }
         let role = parts.headers.get("x-forwarded-stripe").and_then(|value| value.to_str().ok());
         let role = role.unwrap_or_default().to_owned();
+        *self.damage_notices.lock() += usize::from(role == "damaged");
         let slice = role.split_once('=').and_then(|(_, index)| index.parse::<usize>().ok());
         let is_owner = slice.is_some_and(|index| self.owners.lock().get(index) == Some(&at));
         *self.copy_lookups.lock() += usize::from(role.starts_with("fill=") && !is_owner);
@@ -361,6 +383,11 @@ impl Site {
             None | Some(MemberTrouble::OlderRelease) => {}
             Some(MemberTrouble::NotFound) => head.status = StatusCode::NOT_FOUND,
             Some(MemberTrouble::Silence) => pending::<()>().await,
+            Some(MemberTrouble::Flip) => {
+                let mut bytes = body.collect().await.expect("a slice").to_bytes().to_vec();
+                bytes[0] ^= 1;
+                body = Full::new(Bytes::from(bytes)).map_err(|never| match never {}).boxed_unsync();
+            }
             Some(MemberTrouble::Stall | MemberTrouble::Cut) => {
                 let bytes = body.collect().await.unwrap_or_default().to_bytes();
                 body = unfinished_body(
@@ -370,69 +397,6 @@ impl Site {
             }
         }
         Response::from_parts(head, body)
-    }
-
-    fn answer_as_hub(&self, request: &Parts) -> Response<Body> {
-        let tag = format!("\"{}\"", self.digest);
-        let mut head = Response::builder()
-            .header("x-linked-etag", &tag)
-            .header("etag", tag)
-            .header("accept-ranges", "bytes");
-        let len = self.file.len();
-        let mut bytes = 0..len;
-        let range = request.headers.get(RANGE).map(|range| decide(range.as_bytes(), len as u64));
-        if let Some(Decision::Single(part)) = range {
-            bytes =
-                part.start.try_into().expect("an offset")..part.end.try_into().expect("an offset");
-            let range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
-            head = head.status(StatusCode::PARTIAL_CONTENT).header(CONTENT_RANGE, range);
-        }
-        let mut body = self.file[bytes.clone()].to_vec();
-        if request.method == Method::GET {
-            let sent = if body.len() == LEAD_LEN { &self.sent_as_leads } else { &self.sent };
-            *sent.lock() += body.len();
-            if bytes.contains(&self.wrong_at) && self.is_wrong(body.len()) {
-                body[self.wrong_at - bytes.start] ^= 1;
-            }
-        }
-        let mut body = Bytes::from(body);
-        let mut withholds = self.withholds_end.subscribe();
-        let mut pauses = self.pauses_at.subscribe();
-        let pause_offset = *pauses.borrow();
-        let body = if let Some(ends) = self.broken_ends.lock().as_mut() {
-            ends.push(bytes.end);
-            unfinished_body(Bytes::new(), false)
-        } else if bytes.end == len && *withholds.borrow() {
-            body.truncate(body.len() - 1);
-            let cut = async move {
-                drop(withholds.changed().await);
-                Err(ProxyError::NotStored)
-            };
-            StreamBody::new(once(ready(Ok(Frame::data(body)))).chain(once(cut))).boxed_unsync()
-        } else if let Some(offset) = pause_offset.filter(|offset| bytes.contains(offset)) {
-            let first = body.split_to(offset - bytes.start);
-            let rest = async move {
-                drop(pauses.changed().await);
-                Ok::<_, ProxyError>(Frame::data(body))
-            };
-            StreamBody::new(once(ready(Ok(Frame::data(first)))).chain(once(rest))).boxed_unsync()
-        } else {
-            Full::new(body).map_err(|never| match never {}).boxed_unsync()
-        };
-        head.header(CONTENT_LENGTH, bytes.len()).body(body).expect("a response")
-    }
-
-    fn is_wrong(&self, len: usize) -> bool {
-        let mut fault = self.fault.lock();
-        match *fault {
-            Fault::Never => false,
-            Fault::Always => true,
-            Fault::ShortRanges => len <= 1 << 20,
-            Fault::Once => {
-                *fault = Fault::Never;
-                true
-            }
-        }
     }
 
     /// Answers as a member, or as the hub.
@@ -477,7 +441,7 @@ impl Site {
         let parts = request.into_parts().0;
         Ok(match member {
             Some(at) => self.answer_as_member(at, parts).await,
-            None => self.answer_as_hub(&parts),
+            None => self.answer_as_hub(&parts).await,
         })
     }
 }
