@@ -5,6 +5,7 @@ mod image_shapes;
 mod needed;
 mod output_file;
 mod restored_disks;
+mod resumes;
 mod routes;
 mod sample;
 mod space;

@@ -1,5 +1,6 @@
 //! The temporary file through which `export` writes a bundle.
 use std::fs::{self, File};
+use std::process::Command;
 
 use super::sample::{NAMES, SAMPLE, exported, offline};
 use super::{assert_refused, done, folder, run, start};
@@ -34,4 +35,28 @@ fn an_export_leaves_the_file_of_a_running_one_alone_and_replaces_that_of_a_kille
     fs::remove_file(&bundle).unwrap();
     done(export());
     assert!(fs::read(&bundle).unwrap() == exported());
+}
+
+#[test]
+fn an_export_to_a_file_system_without_locks_leaves_only_its_bundle() {
+    let tried = Command::new("strace").args(["-o", "/dev/null", "true"]).output();
+    if !tried.is_ok_and(|output| output.status.success()) {
+        return println!("SKIP strace may not attach here, or is not installed");
+    }
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    done(run(&node, dir, &["import", SAMPLE], b""));
+    fs::create_dir(dir.join("out")).unwrap();
+    let mut export = Command::new("strace");
+    export.args(["-f", "-o", "calls", "--trace=flock", "--inject=flock:error=ENOLCK"]);
+    export.arg(env!("CARGO_BIN_EXE_straightway"));
+    export.args(["--url", &node.data.to_string(), "--admin-url", &node.admin.to_string()]);
+    done(
+        export.args(["export", "-o", "out/all.tar"]).args(NAMES).current_dir(dir).output().unwrap(),
+    );
+    assert!(fs::read_to_string(dir.join("calls")).unwrap().contains("ENOLCK"));
+    assert!(fs::read(dir.join("out/all.tar")).unwrap() == exported());
+    assert_eq!(fs::read_dir(dir.join("out")).unwrap().count(), 1);
 }
