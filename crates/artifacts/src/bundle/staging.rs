@@ -22,7 +22,7 @@ pub(super) struct Staging {
     folder: PathBuf,
     reserve_bytes: u64,
     file: Option<File>,
-    /// The blobs in the order of their bytes, each with its offset.
+    /// The blobs from the shortest to the longest, each with its offset.
     blobs: Vec<(BundleBlob, u64)>,
 }
 
@@ -45,27 +45,28 @@ impl Staging {
     ) -> Result<(), TransferError> {
         let folder = self.folder.clone();
         let file = self.file.take();
-        let needed_bytes = blob.len.saturating_add(self.reserve_bytes);
-        let opening = spawn_blocking(move || {
-            let file = file.map_or_else(|| create_unnamed(&folder), Ok)?;
-            require_space(&folder, needed_bytes).map(|()| file)
-        });
+        let opening = spawn_blocking(move || file.map_or_else(|| create_unnamed(&folder), Ok));
         let failed = |error| staging_error(&self.folder, &error);
         let file = opening.await.map_err(|_| TransferError::Interrupted)?.map_err(failed)?;
         let file = self.file.insert(file);
         let offset = file.seek(SeekFrom::End(0)).await.map_err(failed)?;
         let mut hasher = BodyHasher::new(digests, blob.len);
+        let mut needed_bytes = blob.len.saturating_add(self.reserve_bytes);
         while let Some(chunk) = bytes.try_next().await? {
+            // Check before each write, because another import may be taking the same space.
+            require_space(self.folder.clone(), needed_bytes).await.map_err(failed)?;
+            needed_bytes = needed_bytes.saturating_sub(chunk.len() as u64);
             file.write_all(&chunk).await.map_err(failed)?;
             hasher.update(chunk).await?;
         }
         file.flush().await.map_err(failed)?;
         hasher.verify(&EntryName::Blob(blob.hex.clone()).to_string()).await?;
-        self.blobs.push((blob.clone(), offset));
+        let position = self.blobs.partition_point(|(other, _)| other.len <= blob.len);
+        self.blobs.insert(position, (blob.clone(), offset));
         Ok(())
     }
 
-    /// Takes out one of the blobs.
+    /// Takes out the longest blob. If the cache has no room for it beside its old bytes, the import then fails before it replaces a file.
     pub(super) async fn pop(
         &mut self,
     ) -> Result<Option<(BundleBlob, TransferStream<'_>)>, TransferError> {
@@ -93,10 +94,11 @@ fn create_unnamed(folder: &Path) -> io::Result<File> {
     Ok(file.into())
 }
 
-fn require_space(folder: &Path, bytes: u64) -> io::Result<()> {
-    let system = rustix::fs::statvfs(folder)?;
+async fn require_space(folder: PathBuf, bytes: u64) -> io::Result<()> {
+    let system = spawn_blocking(move || rustix::fs::statvfs(folder)).await??;
     if system.f_bavail.saturating_mul(system.f_frsize) < bytes {
-        return Err(io::ErrorKind::StorageFull.into());
+        let reason = format!("a file still needs {} MiB of free space", bytes.div_ceil(1 << 20));
+        return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
-use straightway_testing::wait_until;
+use straightway_testing::{Disk, skips_long_test, wait_until};
 
 use super::sample::{COMMIT, offline, sha256};
 use super::{assert_refused, bundle_of, done, folder, model_bundle, run, start};
@@ -117,4 +117,70 @@ fn a_stalled_import_does_not_replace_a_file_that_was_kept_meanwhile() {
     stalled.write_all(&cut[LEN / 2..]).unwrap();
     stalled.read_exact(&mut [0]).unwrap();
     assert!(node.client().get(TARBALL).unwrap().body == b"kept", "other bytes");
+}
+
+#[test]
+fn a_rebuilt_file_replaces_nothing_while_the_data_directory_is_full() {
+    let Some(disk) = Disk::new("a rebuilt file and a full data directory", 16) else { return };
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let mut flags = offline(&origin.url()).to_vec();
+    flags.extend(["--data-dir".to_owned(), disk.path().join("data").display().to_string()]);
+    let node = start(dir, "cache", "32MiB", &flags);
+    done(run(&node, dir, IMPORT, &tarball(b"old")));
+    let rebuilt = vec![7; 10_000];
+    let bundle = tarball(&rebuilt);
+    let body_start = bundle.iter().position(|byte| *byte == 7).unwrap();
+    let mut import = TcpStream::connect(node.admin).unwrap();
+    let head = format!(
+        "POST /api/import HTTP/1.0\r\nhost: {}\r\ncontent-length: {}\r\n\r\n",
+        node.admin,
+        bundle.len()
+    );
+    import.write_all(&[head.as_bytes(), &bundle[..body_start]].concat()).unwrap();
+    wait_until("the file is being staged", || {
+        let open_files =
+            std::fs::read_dir(format!("/proc/{}/fd", node.child.id())).unwrap().flatten();
+        let mut paths = open_files.filter_map(|file| file.path().read_link().ok());
+        paths.any(|path| path.to_string_lossy().contains("/data/import-"))
+    });
+    disk.fill();
+    import.write_all(&bundle[body_start..]).unwrap();
+    let mut answer = String::new();
+    drop(import.read_to_string(&mut answer));
+    assert!(answer.contains("needs 1 MiB of free space"), "{answer}");
+    assert_eq!(node.client().get(TARBALL).unwrap().text(), "old");
+    disk.make_room();
+    done(run(&node, dir, IMPORT, &bundle));
+    assert!(node.client().get(TARBALL).unwrap().body == rebuilt);
+}
+
+#[test]
+fn no_file_is_replaced_if_the_longest_does_not_fit_beside_its_old_bytes() {
+    if skips_long_test() {
+        return;
+    }
+    let dir = folder();
+    let origin = Origin::start();
+    let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
+    let import = |byte: u8| {
+        let bodies = [1, 2, 3, 17 << 20, 4, 5, 6].map(|len| vec![byte; len]);
+        let mut record = ArtifactRecord::new(RecordKind::PyPi, "demo".into(), "1.0".into());
+        for (number, body) in bodies.iter().enumerate() {
+            let hex = sha256(body);
+            let digest = Digest::from_hex(Algorithm::Sha256, &hex).unwrap();
+            let name = format!("demo-1.0-py3{number}-none-any.whl");
+            let file = RecordedFile::new(name, body.len() as u64, digest);
+            record.files.push(RecordedFile { blob: Some(hex), ..file });
+        }
+        (run(&node, dir.path(), IMPORT, &bundle_of(record.clone(), &bodies)), record)
+    };
+    done(import(1).0);
+    let (output, record) = import(2);
+    assert_refused(&output, "enlarge the cache");
+    for file in &record.files {
+        let path = format!("/pypi/{}", record.path_of(file));
+        assert_eq!(node.client().get(&path).unwrap().body[0], 1, "{path}");
+    }
 }
