@@ -59,6 +59,22 @@ pub(crate) fn with_files(version: Version, bodies: &[Vec<u8>]) -> Bytes {
     own_model(version, &files, BTreeSet::new()).bytes
 }
 
+/// A version of the package whose tarball has other bytes.
+pub(crate) fn rebuilt_package(version: Version) -> Bytes {
+    let tarball = &version.files()[0];
+    let body: Vec<u8> = tarball.bytes.iter().map(|byte| !byte).collect();
+    let len = body.len() as u64;
+    let mut hasher = Digest::zero(Algorithm::Sha512).hasher(Some(len)).expect("a hasher");
+    hasher.update(&body);
+    let name = tarball.path.rsplit('/').next().expect("a name").to_owned();
+    let file =
+        RecordedFile { blob: Some(sha256(&body)), ..RecordedFile::new(name, len, hasher.actual()) };
+    let package = version.repository.path().to_owned();
+    let mut record = ArtifactRecord::new(RecordKind::Npm, package, version.revision().to_owned());
+    record.files.push(file);
+    archive(record, &[(sha256(&body), &body[..])].into(), BTreeSet::new())
+}
+
 fn bundles_of(repository: Repository) -> &'static Bundles {
     BUNDLES[repository as usize].get_or_init(|| make_bundles(repository))
 }
@@ -138,8 +154,17 @@ fn own_model(version: Version, named: &[(String, &[u8])], since: BTreeSet<Earlie
         ..ArtifactRecord::new(RecordKind::HuggingFace, name, version.revision().to_owned())
     };
     let files = EarlierFile::all_of(&record).collect();
+    Bundle { bytes: archive(record, &bodies, since), files, versions: vec![version] }
+}
+
+/// `bodies` has the files by their SHA-256.
+fn archive(
+    record: ArtifactRecord,
+    bodies: &BTreeMap<String, &[u8]>,
+    since: BTreeSet<EarlierFile>,
+) -> Bytes {
     let mut layout = LayoutWriter::default();
-    layout.add_artifact(record).expect("a model");
+    layout.add_artifact(record).expect("a version");
     let contents = layout.finish_since(since).expect("a bundle");
     let mut bytes = contents.head();
     for blob in &contents.blobs {
@@ -147,5 +172,5 @@ fn own_model(version: Version, named: &[(String, &[u8])], since: BTreeSet<Earlie
         bytes.extend([bodies[&blob.hex], padding(blob.len)].concat());
     }
     bytes.extend(END_OF_ARCHIVE);
-    Bundle { bytes: bytes.into(), files, versions: vec![version] }
+    bytes.into()
 }

@@ -159,6 +159,25 @@ fn an_image_is_incomplete_once_its_digest_does_not_lead_to_it() {
     passes(setup, [Step::Run(0, warm)].into_iter().chain(purges).collect());
 }
 
+#[test]
+fn a_refused_import_replaces_no_kept_tarball() {
+    let version = Repository::Package.version(0);
+    let keep = Step::Run(0, Command::Import(version, Some(HoldTime::Forever)));
+    for members in [1, 3] {
+        passes(offline_site(members), vec![keep, Step::RefuseRebuilt(1, version)]);
+    }
+}
+
+#[test]
+fn a_backup_of_one_of_two_disks_undoes_no_command() {
+    let [earlier, later] = [0, 2].map(|number| Repository::Model.version(number));
+    let keep = |version| Step::Run(0, Command::Import(version, Some(HoldTime::Forever)));
+    for change in [keep(later), Step::Run(0, Command::Remove(earlier))] {
+        let steps = vec![Step::AddDisk, keep(earlier), Step::BackUp(0), change, Step::Restore];
+        passes(offline_site(1), steps);
+    }
+}
+
 fn offline_site(members: usize) -> Setup {
     Setup { members, is_offline: true, network: None, variety: Variety::Uniform }
 }

@@ -156,6 +156,7 @@ impl Run {
             Step::Overtake(client, operator, version, answer) => {
                 self.overtake(client, operator, version, answer)?;
             }
+            Step::RefuseRebuilt(pick, version) => self.refuse_rebuilt(pick, version)?,
             Step::Wait(time) => site.timeline.pass(time),
             Step::Kill(pick) => self.kill(pick)?,
             Step::CutOff(pick) => self.cut_off(pick),
@@ -166,6 +167,7 @@ impl Run {
             Step::Rescue(founder, first) => self.rescue(founder, first)?,
             Step::LoseDisk(_) if site.machines.len() == 1 => {}
             Step::LoseDisk(pick) => self.damage(self.site.pick_present(pick), |_| None)?,
+            Step::AddDisk => self.add_disk()?,
             Step::BackUp(pick) => self.back_up(pick),
             Step::Restore => self.restore()?,
             Step::FlipBody(pick, version) => {
@@ -489,6 +491,24 @@ impl Run {
         self.site.timeline.pass(AFTERMATH);
         self.site.service.state().is_down = was_down;
         imported
+    }
+
+    /// The models stay as they are, because the import must have no effect.
+    fn refuse_rebuilt(&self, pick: Pick, version: Version) -> Result<(), Violation> {
+        if !self.models.iter().all(|model| model.is_safe(version, now_ms(), &self.site.absent())) {
+            return Ok(());
+        }
+        let mut bundle = bundles::rebuilt_package(version);
+        bundle.truncate(bundle.len() - 1);
+        for time in [Some(HoldTime::Forever), None] {
+            let importing = self.site.machines[self.site.pick_present(pick)]
+                .spawn(|node| node.run(Command::Import(version, time), Some(bundle.clone())));
+            let outcome = self.site.finish(importing);
+            if !matches!(&outcome, Some(Outcome::Failed(reason)) if reason.contains("is cut off")) {
+                return Err(Invariant::Sound.broken(format_args!("a cut bundle gives {outcome:?}")));
+            }
+        }
+        Ok(())
     }
 
     fn revoke(&mut self, pick: Pick) {

@@ -22,6 +22,7 @@ pub(crate) struct Machine {
     /// `None`: it is in no cluster.
     pub(crate) cluster: Option<MemberSettings>,
     pub(crate) is_cut_off: bool,
+    pub(crate) has_second_disk: bool,
     size: u64,
     /// Bound but not listening, so that the port is this machine's and refuses connections while the node is down.
     port: TcpSocket,
@@ -38,6 +39,7 @@ impl Machine {
             clock: WallClock::of_machine(number),
             cluster: None,
             is_cut_off: false,
+            has_second_disk: false,
             size,
             port: bind((Ipv4Addr::LOCALHOST, 0).into()),
             running: None,
@@ -90,7 +92,7 @@ impl Machine {
         mirrors: MirrorSettings,
     ) -> Result<(), StartError> {
         let settings = NodeSettings {
-            cache: self.cache_file(),
+            caches: self.cache_files(),
             data_dir: self.data_dir(),
             size: self.size,
             clock: self.clock,
@@ -109,7 +111,7 @@ impl Machine {
         });
         timeline.run_until(START_LIMIT, || starting.has_ended());
         let node = starting.output().ok_or("the start does not end")??;
-        process.wait_for(node.disks.first());
+        process.wait_for(&node.disks);
         self.running = Some((process, node));
         Ok(())
     }
@@ -119,7 +121,7 @@ impl Machine {
         let Some(node) = self.end_process() else { return };
         timeline.rest();
         let data_files = fs::read_dir(self.data_dir()).expect("a folder").flatten();
-        let paths = data_files.map(|file| file.path()).chain([self.cache_file()]);
+        let paths = data_files.map(|file| file.path()).chain(self.cache_files());
         let files: Vec<_> = paths.map(|path| (fs::read(&path).expect("a file"), path)).collect();
         close(&node);
         self.empty_data_dir();
@@ -135,6 +137,11 @@ impl Machine {
         }
         drop(process);
         Some(node)
+    }
+
+    fn cache_files(&self) -> Vec<PathBuf> {
+        let second = self.has_second_disk.then(|| self.folder.path().join("second-cache"));
+        [self.cache_file()].into_iter().chain(second).collect()
     }
 
     fn data_dir(&self) -> PathBuf {

@@ -31,7 +31,7 @@ static TLS: LazyLock<Arc<rustls::ClientConfig>> =
 pub(crate) type StartError = Box<dyn Error + Send + Sync>;
 
 pub(super) struct NodeSettings {
-    pub(super) cache: PathBuf,
+    pub(super) caches: Vec<PathBuf>,
     pub(super) data_dir: PathBuf,
     pub(super) size: u64,
     pub(super) clock: WallClock,
@@ -122,19 +122,22 @@ impl Node {
 }
 
 async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError> {
-    let builder = RawDiskCache::builder(&settings.cache)
-        .size(settings.size)
-        .max_object(SLICE_BYTES)
-        .average_object(16 << 10)
-        .ttl(Duration::ZERO)
-        // Without the mapping, whose page tables are slow to read in shared memory.
-        .io(IoMode::Portable)
-        .clock(Arc::new(settings.clock));
+    let builders = settings.caches.iter().map(|path| {
+        RawDiskCache::builder(path)
+            .size(settings.size)
+            .max_object(SLICE_BYTES)
+            .average_object(16 << 10)
+            .ttl(Duration::ZERO)
+            // Without the mapping, whose page tables are slow to read in shared memory.
+            .io(IoMode::Portable)
+            .clock(Arc::new(settings.clock))
+    });
+    let builders: Vec<_> = builders.collect();
     let mut policy = disk_policy();
     policy.is_stopgap = ResponseStore::is_withdrawal;
     policy.has_other_record = settings.cluster.is_some();
     let file = |name| settings.data_dir.join(name);
-    let (disks, _) = Disks::open_with(vec![builder], file("disks"), weighted_rank, policy).await?;
+    let (disks, _) = Disks::open_with(builders, file("disks"), weighted_rank, policy).await?;
     disks.set_memory(Some(0));
     let responses = ResponseStore::new(disks.clone()).with_max_object_bytes(None);
     let responses = responses.with_soft_purges(file("soft-purges")).await;

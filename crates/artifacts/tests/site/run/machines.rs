@@ -282,6 +282,16 @@ impl Run {
         self.run_command(operator, Command::Verify(version))
     }
 
+    pub(super) fn add_disk(&mut self) -> Result<(), Violation> {
+        if self.site.log.is_some() {
+            return Ok(());
+        }
+        self.site.kill(0);
+        self.site.machines[0].has_second_disk = true;
+        self.backup = None;
+        Ok(self.site.start_machine(0)?)
+    }
+
     pub(super) fn back_up(&mut self, pick: Pick) {
         self.site.timeline.rest();
         let machine = &self.site.machines[self.site.pick_present(pick)];
@@ -300,7 +310,10 @@ impl Run {
         let Some(index) = self.site.present().into_iter().find(is_this) else { return Ok(()) };
         if self.site.log.is_none() {
             self.damage(index, |_| Some(backup.cache_file))?;
-            self.models = backup.models;
+            // A second disk has the newer ledger.
+            if !self.site.machines[index].has_second_disk {
+                self.models = backup.models;
+            }
         } else if backup.is_of_member && self.site.machines.len() > 1 {
             self.damage(index, |_| Some(backup.cache_file))?;
         }

@@ -42,6 +42,7 @@ pub(crate) fn generate(seed: u64) -> Scenario {
         generator.end_with_transfer(&mut scenario.steps);
     }
     scenario.steps.extend(pruning);
+    scenario.steps.extend(generator.slip());
     scenario
 }
 
@@ -123,6 +124,25 @@ impl Generator {
             0 => vec![keep, Step::Run(pick, prune)],
             1 => vec![keep, Step::Kill(self.pick()), Step::Run(pick, prune)],
             _ => vec![keep, Step::Interrupt(pick, prune, self.events(60), self.interruption())],
+        }
+    }
+
+    /// Sometimes an operator's slip that must not cost a kept version: a damaged bundle, or a backup of only one of two disks.
+    fn slip(&mut self) -> Vec<Step> {
+        let version = self.version();
+        let keep = |version| Command::Import(version, Some(HoldTime::Forever));
+        let first = Step::Run(self.pick(), keep(version));
+        match version.repository {
+            Repository::Gated | Repository::Large => Vec::new(),
+            Repository::Package if self.random.one_in(2) => {
+                vec![first, Step::RefuseRebuilt(self.pick(), version)]
+            }
+            _ if self.setup.members == 1 && self.random.one_in(3) => {
+                let changes = [Command::Remove(version), keep(self.version())];
+                let change = Step::Run(0, self.random.one_of(&changes));
+                vec![Step::AddDisk, first, Step::BackUp(0), change, Step::Restore]
+            }
+            _ => Vec::new(),
         }
     }
 

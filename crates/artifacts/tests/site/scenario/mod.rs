@@ -49,6 +49,8 @@ pub(crate) enum Step {
     Pull(Pick, Version),
     /// The same, but the service answers only after a second member has imported the version and kept it.
     Overtake(Pick, Pick, Version, LateAnswer),
+    /// The import of a bundle that has other bytes for a kept version of the package, and is cut off after them.
+    RefuseRebuilt(Pick, Version),
     Wait(Duration),
 
     /// The member stays down if the others are a majority with room for the files, and otherwise starts again at once.
@@ -67,6 +69,8 @@ pub(crate) enum Step {
     Rescue(Pick, Pick),
 
     LoseDisk(Pick),
+    /// A single node gets a second disk. The other steps harm only its first one.
+    AddDisk,
     /// Copies the cache file of a member.
     BackUp(Pick),
     /// Puts the last such copy back.

@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use straightway_cache::RawDiskCache;
+use straightway_cache::{Disks, RawDiskCache};
 use straightway_testing::PATIENCE;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -39,8 +39,8 @@ pub(crate) struct Timeline {
 
 struct Runtime {
     handle: Handle,
-    /// Its writer waits in real time for further small objects, which would pass for rest.
-    cache: OnceLock<RawDiskCache>,
+    /// Their writers wait in real time for further small objects, which would pass for rest.
+    caches: OnceLock<Vec<RawDiskCache>>,
 }
 
 /// The tasks of one member. Dropping it ends them all at their next `await`, as a signal would.
@@ -71,7 +71,8 @@ impl Timeline {
             .on_thread_unpark(move || _ = unparked.fetch_add(1, Ordering::SeqCst))
             .build()
             .expect("a runtime");
-        let shared = Arc::new(Runtime { handle: runtime.handle().clone(), cache: OnceLock::new() });
+        let shared =
+            Arc::new(Runtime { handle: runtime.handle().clone(), caches: OnceLock::new() });
         self.runtimes.lock().push(Arc::downgrade(&shared));
         let (stop, stopped) = oneshot::channel();
         let running = self.running.clone();
@@ -142,7 +143,7 @@ impl Timeline {
         // A thread may wake one that was already seen asleep, and fall asleep before it is seen itself.
         let sleeps_before = sleeps();
         for runtime in self.runtimes.lock().iter().filter_map(Weak::upgrade) {
-            runtime.cache.get().inspect(|cache| cache.hurry());
+            runtime.caches.get().into_iter().flatten().for_each(RawDiskCache::hurry);
         }
         !other_threads().any(|thread| is_busy(&thread)) && sleeps() == sleeps_before
     }
@@ -160,9 +161,9 @@ impl Timeline {
 }
 
 impl Process {
-    /// Lets no time pass while this cache has objects to write.
-    pub(crate) fn wait_for(&self, cache: &RawDiskCache) {
-        self.runtime.cache.get_or_init(|| cache.clone());
+    /// Lets no time pass while these disks have objects to write.
+    pub(crate) fn wait_for(&self, disks: &Disks) {
+        self.runtime.caches.get_or_init(|| disks.active_caches().cloned().collect());
     }
 
     /// Starts a task, whose end wakes the calling thread.
