@@ -10,27 +10,6 @@ use crate::preset::is_hex;
 pub const LFS_JSON: &str = "application/vnd.git-lfs+json";
 const OBJECTS_PATH: &str = "/info/lfs/objects/";
 
-/// A Git `POST` request that is potentially read-only.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GitPost<'a> {
-    /// A clone or a fetch.
-    UploadPack,
-    /// A Git LFS batch request for this repository path, without `.git`. Only the body tells a download from an upload.
-    Batch(&'a str),
-}
-
-impl<'a> GitPost<'a> {
-    /// Classifies a `POST` by its path relative to the mirror.
-    pub fn of(path: &'a str) -> Option<Self> {
-        if let Some(repository) = path.strip_suffix("/git-upload-pack") {
-            return is_repository(repository).then_some(Self::UploadPack);
-        }
-        let repository = path.strip_suffix("batch")?.strip_suffix(OBJECTS_PATH)?;
-        let repository = repository.strip_suffix(".git").unwrap_or(repository);
-        is_repository(repository).then_some(Self::Batch(repository))
-    }
-}
-
 /// A file stored in Git LFS.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LfsObject {

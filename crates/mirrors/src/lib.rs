@@ -25,6 +25,7 @@ mod name;
 mod preset;
 mod presets;
 mod project_page;
+mod read_only;
 pub mod record;
 mod resource;
 mod subject;
@@ -37,13 +38,14 @@ pub use hub::{
     HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner, SortedFiles,
     raw_pointer, raw_to_resolve_path,
 };
-pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
+pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use lookup::{IndexEntry, IndexLookup, Search};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::{ArtifactName, NameError};
 pub use preset::{Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService};
 pub use presets::{PRESETS, find_preset};
 pub use project_page::ProjectFile;
+pub use read_only::ReadOnlyPost;
 pub use resource::{FreshnessClass, Resource, StorageForm};
 pub use subject::RequestedArtifact;
 pub use ties::{IndexRelations, IndexedFile, PathAction};

@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 use crate::digest::Digest;
 use crate::kind::{ArtifactShape, RecordKind};
 use crate::lookup::{IndexLookup, Search};
+use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile};
@@ -154,9 +155,10 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Whether a `POST` to this path is read-only, and reveals only data that is also available through `GET`.
-    fn is_query(&self, _path: &str) -> bool {
-        false
+    /// Classifies a `POST` that clients send in order to read. `path` is not normalized, and must match only in the spelling of those
+    /// clients, because the service may resolve another one to an endpoint that writes.
+    fn read_only_post<'a>(&self, _path: &'a str) -> Option<ReadOnlyPost<'a>> {
+        None
     }
 
     /// Returns the path prefix that identifies the model or image, including the trailing slash.

@@ -17,8 +17,8 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use serde_json::{Value, json};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
-use straightway_mirrors::GitPost;
 use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::{Preset, ReadOnlyPost};
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -257,13 +257,11 @@ impl Proxy {
                 return result.map_err(|error| self.refine_error(request, error));
             }
             let path = request.original.path_and_query.path();
-            if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path)
+            let post = request.route.read_only_post(&request.method, path);
+            if let Some(ReadOnlyPost::LfsBatch(repository)) = post
+                && request.preset().is_some_and(Preset::is_hub)
             {
-                let may_write = extensions.get::<ReadOnlyClient>().is_none();
-                match lfs::answer_batch(&self.mirrors, request, repository, body, may_write)
-                    .boxed()
-                    .await
-                {
+                match lfs::answer_batch(&self.mirrors, request, repository, body).boxed().await {
                     Ok(response) => return Ok(response),
                     Err(upload) => body = upload,
                 }
@@ -271,6 +269,11 @@ impl Proxy {
             if is_query(request) {
                 let result = self.mirrors.query_with_fallback(request, body).await;
                 return result.map_err(|error| self.refine_error(request, error));
+            }
+            if let Some(post) = post
+                && extensions.get::<ReadOnlyClient>().is_some()
+            {
+                return self.mirrors.forward_for_reader(request, post, body).boxed().await;
             }
             self.cache.forward(self.routes.load_full(), request, body, extensions).await
         })

@@ -12,6 +12,7 @@ use crate::preset::{
     Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, file_name, header,
     parse_host, percent_decode, with_trailing_slash,
 };
+use crate::read_only::ReadOnlyPost;
 use crate::resource::{FreshnessClass, Resource, StorageForm};
 use crate::subject::RequestedArtifact;
 
@@ -133,6 +134,10 @@ impl Preset for Docker {
         let (host, name) = input.split_once('/')?;
         let mut known = DOCKER_HUB_HOSTS.into_iter().chain([origin.host]);
         known.any(|known| known.eq_ignore_ascii_case(host)).then_some(name)
+    }
+
+    fn read_only_post<'a>(&self, path: &'a str) -> Option<ReadOnlyPost<'a>> {
+        (path == "token").then_some(ReadOnlyPost::Plain)
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

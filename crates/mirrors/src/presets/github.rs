@@ -1,6 +1,7 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
 use crate::hub_path::is_valid_name;
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, UpstreamService, percent_decode};
+use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 
@@ -81,6 +82,12 @@ impl Preset for GitHub {
 
     fn name_form(&self) -> String {
         "github:OWNER/REPOSITORY or github:OWNER/REPOSITORY@TAG".into()
+    }
+
+    fn read_only_post<'a>(&self, path: &'a str) -> Option<ReadOnlyPost<'a>> {
+        ReadOnlyPost::of_git(path, |name| {
+            name.contains('/') && self.repository_named(name).is_some()
+        })
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

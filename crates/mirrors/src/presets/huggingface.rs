@@ -14,6 +14,7 @@ use crate::preset::{
     Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header, is_hex,
     no_store_response, percent_decode,
 };
+use crate::read_only::ReadOnlyPost;
 use crate::resource::{FreshnessClass, Resource, StorageForm};
 use crate::subject::RequestedArtifact;
 use crate::xet::{HIDE_XET, XET_FOLDER};
@@ -200,18 +201,15 @@ impl Preset for HuggingFace {
         "huggingface:ORG/MODEL or huggingface:datasets/ORG/NAME, with @REVISION if need be".into()
     }
 
-    fn is_query(&self, path: &str) -> bool {
-        parse_api_path(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
-            [owner, name, "paths-info", _] => is_valid_name(owner) && is_valid_name(name),
-            // Accept only `main` or a commit as the revision, because `a/paths-info/X` could also mean the endpoint `X` of the repository
-            // `a/paths-info`.
-            [name, "paths-info", revision] => {
-                may_lack_owner
-                    && is_valid_name(name)
-                    && (revision == "main" || is_hex(revision, 40))
+    fn read_only_post<'a>(&self, path: &'a str) -> Option<ReadOnlyPost<'a>> {
+        match path.split('/').collect::<Vec<_>>()[..] {
+            ["api", "validate-yaml"] => Some(ReadOnlyPost::Plain),
+            ["api", "buckets", owner, name, "paths-info"] => {
+                (is_valid_name(owner) && is_valid_name(name)).then_some(ReadOnlyPost::Plain)
             }
-            _ => false,
-        })
+            _ if is_paths_info(path) => Some(ReadOnlyPost::PathsInfo),
+            _ => ReadOnlyPost::of_git(path, is_repository),
+        }
     }
 
     fn described_path(&self, path: &str) -> Option<String> {
@@ -268,6 +266,18 @@ impl Preset for HuggingFace {
         }
         None
     }
+}
+
+fn is_paths_info(path: &str) -> bool {
+    parse_api_path(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
+        [owner, name, "paths-info", _] => is_valid_name(owner) && is_valid_name(name),
+        // Accept only `main` or a commit as the revision, because `a/paths-info/X` could also mean the endpoint `X` of the repository
+        // `a/paths-info`.
+        [name, "paths-info", revision] => {
+            may_lack_owner && is_valid_name(name) && (revision == "main" || is_hex(revision, 40))
+        }
+        _ => false,
+    })
 }
 
 /// Builds the `Location` header for a `HEAD` of a file on a branch. The URL is pinned to the current commit, and the Python client

@@ -9,6 +9,7 @@ use crate::preset::{
     Origin, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, is_hex, no_store_response,
     percent_decode,
 };
+use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -87,6 +88,12 @@ impl Preset for Npm {
 
     fn ping(&self, path: &str) -> Option<Response<String>> {
         (path == "-/ping").then(|| no_store_response(ACCEPT_FULL, "{}".to_owned()))
+    }
+
+    fn read_only_post<'a>(&self, path: &'a str) -> Option<ReadOnlyPost<'a>> {
+        let endpoint = path.strip_prefix("-/npm/v1/security/")?;
+        matches!(endpoint, "advisories/bulk" | "audits" | "audits/quick")
+            .then_some(ReadOnlyPost::Plain)
     }
 
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {

@@ -10,6 +10,7 @@ use crate::preset::{
     Origin, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
     with_trailing_slash,
 };
+use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -81,6 +82,10 @@ impl Preset for PyPi {
     fn is_of_service(&self, path: &str) -> bool {
         let name = file_name(path.trim_end_matches('/'));
         matches!(name, "" | "simple" | "+simple") || path == "pypi" || is_link_page(name)
+    }
+
+    fn read_only_post<'a>(&self, path: &'a str) -> Option<ReadOnlyPost<'a>> {
+        matches!(path, "" | "pypi" | "pypi/" | "RPC2").then_some(ReadOnlyPost::XmlRpc)
     }
 
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {

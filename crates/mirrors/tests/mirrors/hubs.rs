@@ -121,7 +121,8 @@ fn huggingface_knows_the_posts_that_only_read() {
         ("api/models/acme/m/commit/main", false),
         ("api/models/acme%2Fm/commit/paths-info/main", false),
     ] {
-        assert_eq!(preset("huggingface").is_query(path), is_query, "{path}");
+        let expected = is_query.then_some(straightway_mirrors::ReadOnlyPost::PathsInfo);
+        assert_eq!(preset("huggingface").read_only_post(path), expected, "{path}");
     }
 }
 

@@ -8,6 +8,7 @@ mod filter;
 mod hubs;
 mod lists;
 mod names;
+mod read_only;
 mod registries;
 mod rewriter;
 mod table;

@@ -3,11 +3,11 @@ use http::{Method, Response};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::{
-    Client, GitPost, HIDE_XET, LfsBatch, LfsBatchResponse, LfsObject, Rewriter, XET_CHUNK_BYTES,
-    XET_THRESHOLD_BYTES, XetRequest, XetRevision, XetTermLayout, announce_xet,
+    Client, HIDE_XET, LfsBatch, LfsBatchResponse, LfsObject, ReadOnlyPost, Rewriter,
+    XET_CHUNK_BYTES, XET_THRESHOLD_BYTES, XetRequest, XetRevision, XetTermLayout, announce_xet,
 };
 
-use crate::table::{filled, headers};
+use crate::table::{filled, headers, preset};
 
 #[test]
 fn only_a_file_that_needs_it_is_offered_by_xet_and_only_at_the_node() {
@@ -64,10 +64,16 @@ fn the_node_answers_only_for_tokens_that_read_a_repository() {
 
 #[test]
 fn only_a_plain_download_is_a_batch_that_reads() {
-    assert_eq!(GitPost::of("a/b.git/info/lfs/objects/batch"), Some(GitPost::Batch("a/b")));
-    assert_eq!(GitPost::of("datasets/a/b.git/git-upload-pack"), Some(GitPost::UploadPack));
+    assert_eq!(
+        preset("huggingface").read_only_post("a/b.git/info/lfs/objects/batch"),
+        Some(ReadOnlyPost::LfsBatch("a/b"))
+    );
+    assert_eq!(
+        preset("huggingface").read_only_post("datasets/a/b.git/git-upload-pack"),
+        Some(ReadOnlyPost::Plain)
+    );
     for other in ["a/b/git-receive-pack", "a/../git-upload-pack", "api/a/info/lfs/objects/batch"] {
-        assert_eq!(GitPost::of(other), None, "{other}");
+        assert_eq!(preset("huggingface").read_only_post(other), None, "{other}");
     }
     for (batch, reads) in [
         (r#"{"operation":"download","objects":[{"oid":"{64}","size":1}]}"#, true),
@@ -158,7 +164,7 @@ proptest! {
         text in r#"(token=|xet-read-token=|[\[\]{}",:\\]|"objects"|"path"|"size"|"xetHash"|1|é){0,24}"#,
         step in 1..9_usize,
     ) {
-        drop((XetRequest::of(&path, Some(&text)), LfsObject::of(&path), GitPost::of(&path)));
+        drop((XetRequest::of(&path, Some(&text)), LfsObject::of(&path), preset("huggingface").read_only_post(&path)));
         let revision = XetRevision::of("api/models/a/xet-read-token/b").unwrap();
         let text = text.as_bytes();
         drop((revision.find(text, None), LfsBatch::parse_download(text), LfsBatchResponse::of(text)));

@@ -34,7 +34,7 @@ use crate::upstream::{
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Maximum size of a Git LFS batch request. git requests 100 objects per batch (about 10 KB), and the hub accepts up to 1,000.
-const MAX_BATCH_BYTES: usize = 256 << 10;
+pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
 const MAX_LINKS_BYTES: usize = 4 << 20;
 /// Limits the size of a batch response, which repeats the repository URL and the client's credentials for each object:
 /// `objects * (URL length + credentials length)` must not exceed this.
@@ -54,13 +54,12 @@ pub struct ReadOnlyClient;
 /// Handles a Git LFS batch request for `repository`.
 ///
 /// # Errors
-/// Returns the request body if the batch is not a download. The caller must then forward it to the origin.
+/// Returns the request body if the batch is not a download. The caller must then forward it to the origin, if the client may write.
 pub(crate) async fn answer_batch(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     repository: &str,
     body: RequestBody,
-    may_write: bool,
 ) -> Result<ProxyResponse, RequestBody> {
     let error_response =
         |status, message: &str| respond(request, status, json!({ "message": message }).to_string());
@@ -70,12 +69,7 @@ pub(crate) async fn answer_batch(
         return Ok(too_long());
     };
     let Some(batch) = LfsBatch::parse_download(&body) else {
-        let message = "the token allows only downloads; use one that may write";
-        return if may_write {
-            Err(to_request_body(body))
-        } else {
-            Ok(error_response(StatusCode::FORBIDDEN, message))
-        };
+        return Err(to_request_body(body));
     };
     let route = &request.route;
     let authorization = request.headers.get(AUTHORIZATION);
@@ -231,7 +225,13 @@ where
     Box::pin(Limited::new(body, limit).collect().map_ok(Collected::to_bytes))
 }
 
-fn to_request_body(bytes: Bytes) -> RequestBody {
+/// The response to a write by a client that may only read.
+pub(super) fn refuse_write(request: &ProxyRequest) -> ProxyResponse {
+    let message = "the token allows only downloads; use one that may write";
+    respond(request, StatusCode::FORBIDDEN, json!({ "message": message }).to_string())
+}
+
+pub(super) fn to_request_body(bytes: Bytes) -> RequestBody {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 

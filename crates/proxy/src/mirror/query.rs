@@ -1,12 +1,15 @@
 //! Forwards read-only `POST` requests, such as the hub's `paths-info`. Their responses are not cached.
 use std::sync::Arc;
 
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, SET_COOKIE};
+use http::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, SET_COOKIE,
+};
 use http::{HeaderValue, Method};
 use straightway_caching::Forward;
-use straightway_mirrors::{DocumentFilter, HIDE_XET, Rewriter};
+use straightway_mirrors::{DocumentFilter, HIDE_XET, ReadOnlyPost, Rewriter};
 
 use super::keys::select_headers;
+use super::lfs::{MAX_BATCH_BYTES, read_all, refuse_write, to_request_body};
 use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
@@ -16,26 +19,55 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::upstream::RequestBody;
 
-/// The client request headers that are forwarded to the service. Other headers could make the service perform a different operation with
-/// the route's credentials.
-const FORWARDED_HEADERS: [&str; 8] = [
+/// The client request headers that are forwarded to the service. Other headers could make the service perform a different operation, as
+/// `X-HTTP-Method-Override` does.
+const FORWARDED_HEADERS: [&str; 10] = [
     "accept",
+    "accept-encoding",
     "authorization",
     "content-encoding",
     "content-length",
     "content-type",
+    "git-protocol",
     "host",
     "user-agent",
     "via",
 ];
 
-/// Whether `request` is a read-only `POST`, which [`MirrorService::query`] handles.
+/// Whether `request` is a hub's `paths-info`, which [`MirrorService::query`] handles.
 pub(crate) fn is_query(request: &ProxyRequest) -> bool {
-    request.route.is_read_only_post(&request.method, request.original.path_and_query.path())
+    request.route.read_only_post(&request.method, request.original.path_and_query.path())
+        == Some(ReadOnlyPost::PathsInfo)
 }
 
 impl MirrorService {
-    /// Forwards a read-only `POST` to the service. Uses the route's credentials if the client sent none.
+    /// Forwards the `POST` of a client that may only read, or refuses it if its body may write. Never uses the route's credentials, and
+    /// invalidates no stored response.
+    pub(crate) async fn forward_for_reader(
+        &self,
+        request: &Arc<ProxyRequest>,
+        post: ReadOnlyPost<'_>,
+        mut body: RequestBody,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let mut headers = select_headers(&request.forwarded_headers(), &FORWARDED_HEADERS);
+        if post != ReadOnlyPost::Plain {
+            let sent = read_all(body, MAX_BATCH_BYTES).await.ok();
+            let Some((media_type, text)) = sent.and_then(|sent| post.checked_body(&sent)) else {
+                return Ok(refuse_write(request));
+            };
+            headers.remove(CONTENT_ENCODING);
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+            headers.insert(CONTENT_LENGTH, text.len().into());
+            body = to_request_body(text.into());
+        }
+        let outgoing = request.to_origin(Method::POST, headers, body);
+        let mut response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
+        response.head.extensions.insert(RequestHadBody);
+        let result = CacheResult::bypass(Forward::Bypass, Reason::Method);
+        Ok(ProxyResponse::pass_through(&self.bodies, request, response, result))
+    }
+
+    /// Forwards `paths-info` to the hub. Uses the route's credentials if the client sent none.
     pub(crate) async fn query(
         &self,
         request: &Arc<ProxyRequest>,

@@ -1,27 +1,30 @@
 //! Recognizes a mirror's read-only `POST` requests, and other requests specific to model hubs.
-use http::Method;
+use http::{Method, Uri};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::{GitPost, LfsObject, XET_THRESHOLD_BYTES};
+use straightway_mirrors::{LfsObject, ReadOnlyPost, XET_THRESHOLD_BYTES};
 
 use super::Route;
 
 impl Route {
-    /// Whether this `POST` looks read-only, judging by its path. Such a request may need only read permission on the node. Its body can
-    /// still reveal a write, such as a Git LFS upload.
-    pub fn looks_read_only(&self, method: &Method, path: &str) -> bool {
-        self.is_read_only_post(method, path) || self.git_post(method, path).is_some()
+    /// Whether this is a `POST` that may need only read permission on the node. Its body can still reveal a write, such as a Git LFS
+    /// upload.
+    pub fn looks_read_only(&self, method: &Method, uri: &Uri) -> bool {
+        // A query can select another operation, as `?:action=file_upload` does at a Python index.
+        self.read_only_post(method, uri.path())
+            .is_some_and(|post| uri.query().is_none() || post == ReadOnlyPost::PathsInfo)
     }
 
-    /// Whether this `POST` is a query that changes nothing. It needs only read permission, both on this node and at the upstream service.
-    pub(crate) fn is_read_only_post(&self, method: &Method, path: &str) -> bool {
-        let (Some(mirror), Some(path)) =
-            (&self.settings.mirror, path.strip_prefix(&self.settings.path))
-        else {
-            return false;
-        };
-        // Reject `..`, because a server could resolve such a path to an endpoint that writes.
-        let has_no_traversal = || !percent_decode_str(path).decode_utf8_lossy().contains("..");
-        method == Method::POST && mirror.preset.is_query(path) && has_no_traversal()
+    /// Classifies a request as a `POST` with which the mirror's clients read.
+    pub(crate) fn read_only_post<'a>(
+        &self,
+        method: &Method,
+        path: &'a str,
+    ) -> Option<ReadOnlyPost<'a>> {
+        let path = path.strip_prefix(&self.settings.path).filter(|_| method == Method::POST)?;
+        let post = self.preset()?.read_only_post(path)?;
+        // Reject dot segments, because a server could resolve such a path to an endpoint that writes.
+        let decoded = percent_decode_str(path).decode_utf8_lossy();
+        (!decoded.contains("..") && !decoded.contains("/./")).then_some(post)
     }
 
     /// Whether this is a `whoami` request, which only asks which user a token belongs to.
@@ -29,12 +32,6 @@ impl Route {
         let relative_path =
             path.strip_prefix(&self.settings.path).filter(|_| method == Method::GET);
         relative_path.and_then(|relative_path| self.preset()?.whoami(relative_path, "")).is_some()
-    }
-
-    /// Parses a request as a Git operation on a model hub. Returns `None` unless it is a `POST` to a Git endpoint of a hub mirror.
-    pub(crate) fn git_post<'a>(&self, method: &Method, path: &'a str) -> Option<GitPost<'a>> {
-        self.xet_threshold().filter(|_| method == Method::POST)?;
-        GitPost::of(path.strip_prefix(&self.settings.path)?)
     }
 
     /// Parses a route-relative `path` as a Git LFS download, and returns the repository and the object.

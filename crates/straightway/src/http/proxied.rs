@@ -62,7 +62,7 @@ pub(super) async fn handle(
         && is_in_allow_clients(exchange, &route) != Some(true)
         && let Err(problem) = authorize_forward(exchange.node(), &route, &parts)
     {
-        if !route.looks_read_only(&parts.method, parts.uri.path()) {
+        if !route.looks_read_only(&parts.method, &parts.uri) {
             if !body.is_end_stream() {
                 exchange.linger();
             }

@@ -25,6 +25,7 @@ mod presets;
 mod private;
 mod protocols;
 mod public;
+mod read_tokens;
 mod repeats;
 mod resumes;
 mod rights;
