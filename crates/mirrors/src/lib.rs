@@ -33,7 +33,9 @@ mod ties;
 mod xet;
 
 pub use digest::{Algorithm, Digest, Hasher};
-pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
+pub use document::{
+    DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,
+};
 pub use hub::{
     HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner, SortedFiles,
     raw_pointer, raw_to_resolve_path,

@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use crate::digest::Digest;
+use crate::document::RepodataFormat;
 use crate::kind::{ArtifactShape, RecordKind};
 use crate::lookup::{IndexLookup, Search};
 use crate::read_only::ReadOnlyPost;
@@ -339,6 +340,16 @@ pub trait Preset: fmt::Debug + Sync {
     /// consistent with their index.
     fn ties(&self, _path: &str) -> Option<IndexRelations> {
         None
+    }
+
+    /// Returns the format of the path if it is an index that may state a base URL for its files.
+    fn repodata_format(&self, _path: &str) -> Option<RepodataFormat> {
+        None
+    }
+
+    /// Whether a name such as `CHANNEL/PACKAGE` begins with folders of the origin, which a path on another host need not have.
+    fn has_channels(&self) -> bool {
+        false
     }
 
     /// Creates a search for the entry of the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::rewrite::Rewriter;
 
 /// Maximum document size in bytes, both before and after decompression.
-const MAX_BYTES: u64 = 1 << 30;
+pub(super) const MAX_BYTES: u64 = 1 << 30;
 /// Maximum size in bytes of a document that is rewritten. The largest known documents are 40 MB.
 const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
 /// Documents up to this size in bytes are exempt from the compression ratio limit, [`MAX_COMPRESSION_RATIO`].
@@ -29,7 +29,7 @@ pub enum DocumentError {
     /// The compression ratio is implausibly high, as in a decompression bomb.
     #[error("the document grows to more than {MAX_COMPRESSION_RATIO} times its size")]
     TooCompressed,
-    /// The document is not valid gzip.
+    /// The document is not valid in its compression.
     #[error("the document cannot be decompressed: {0}")]
     Undecodable(#[from] io::Error),
 }

@@ -1,12 +1,15 @@
 //! Decompresses and rewrites index documents as they stream into the cache, in bounded memory.
 //!
 //! Documents can be 40 MB, so they are not fully parsed. [`json`] and [`html`] only locate the links.
+mod codec;
 pub(crate) mod elements;
 mod entries;
 mod filter;
 pub(crate) mod html;
 mod json;
+mod repodata;
 mod rewrite;
 
 pub use filter::{DocumentError, DocumentFilter};
+pub use repodata::{RepodataFormat, RepodataRewriter};
 pub use rewrite::{LinkMap, Rewrite, Rewriter};

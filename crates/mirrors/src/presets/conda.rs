@@ -1,8 +1,8 @@
 //! The preset for conda channels. Package digests are not verified, because the index that lists them is too large to search for each
 //! package.
-use crate::preset::{
-    Preset, PresetInfo, UpstreamLocation, file_name, is_hex, parent, percent_decode,
-};
+use crate::digest::{Algorithm, Digest};
+use crate::document::RepodataFormat;
+use crate::preset::{Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -34,6 +34,17 @@ impl Preset for Conda {
             return Some(IndexRelations::file(parent(path)));
         }
         name.contains("repodata").then(|| IndexRelations::index(parent(path)))
+    }
+
+    fn repodata_format(&self, path: &str) -> Option<RepodataFormat> {
+        use RepodataFormat::{Bzip2, Json, Shards, Zstd};
+        let name = Some(file_name(path)).filter(|name| name.contains("repodata"))?;
+        let mut formats = INDEX_SUFFIXES.into_iter().zip([Shards, Zstd, Bzip2, Json]);
+        formats.find_map(|(suffix, format)| name.ends_with(suffix).then_some(format))
+    }
+
+    fn has_channels(&self) -> bool {
+        true
     }
 
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
@@ -99,8 +110,10 @@ impl Preset for Conda {
         }
         let name = file_name(path);
         // An index shard is named by its hash, so it is immutable and can be cached like a package.
-        if name.strip_suffix(".msgpack.zst").is_some_and(|stem| is_hex(stem, 64)) {
-            return Some(Resource::package());
+        if let Some(stem) = name.strip_suffix(".msgpack.zst")
+            && let Some(digest) = Digest::from_hex(Algorithm::Sha256, stem)
+        {
+            return Some(Resource { digest: Some(digest), ..Resource::package() });
         }
         Some(match name.rsplit_once('.')? {
             (_, "conda") => Resource::package(),

@@ -10,6 +10,7 @@ mod lists;
 mod names;
 mod read_only;
 mod registries;
+mod repodata;
 mod rewriter;
 mod table;
 mod ties;

@@ -48,7 +48,7 @@ pub enum ProxyBody {
 }
 
 /// A range of a stored body.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct StoredBody {
     /// The whole body.
     pub object: Object,

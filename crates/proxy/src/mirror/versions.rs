@@ -2,6 +2,7 @@
 //!
 //! The node records each index version that it serves. A later request for a listed file carries a [`FileListing`], which lets the cache
 //! detect whether its copy belongs to that version. So the files of an unchanged index need no origin request.
+mod base_urls;
 mod refresh;
 
 use std::sync::Arc;
@@ -44,9 +45,25 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_INDEX_BYTES: usize = 4 << 20;
 
 impl MirrorService {
-    /// Answers a request for a package index or for a file listed in an index. Tracks which index version clients have received, so that
-    /// they get the files that match that version.
+    /// Answers a request for a package index or for a file listed in an index.
     pub(super) fn serve_with_index<'a>(
+        self: &'a Arc<Self>,
+        client_request: &'a Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        located: LocatedResource,
+        ties: IndexRelations,
+    ) -> BoxFuture<'a, MirrorResult> {
+        match preset.repodata_format(&located.place.path) {
+            Some(format) if client_request.method == Method::GET => {
+                Box::pin(self.serve_repodata(client_request, preset, located, ties, format))
+            }
+            _ => self.serve_tracked(client_request, preset, located, ties),
+        }
+    }
+
+    /// Serves an index or a listed file. Tracks which index version clients have received, so that they get the files that match that
+    /// version.
+    fn serve_tracked<'a>(
         self: &'a Arc<Self>,
         client_request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,

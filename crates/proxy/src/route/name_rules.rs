@@ -68,6 +68,21 @@ impl NamePattern {
         })
     }
 
+    /// Like [`Self::matches`]. On another host, `CHANNEL/PACKAGE` also covers that package in all folders, because any of them may hold
+    /// the channel's files. `CHANNEL/*` does not, or it would deny the files of all other channels.
+    fn denies(&self, preset: &dyn Preset, place: &UpstreamLocation, repository: &str) -> bool {
+        if place.host.is_some()
+            && preset.has_channels()
+            && let Some((channel, pattern)) = self.name.rsplit_once('/')
+            && pattern != WILDCARD_PLACEHOLDER
+            && let package = preset.short_name(repository).unwrap_or(repository)
+            && self.matches(preset, place, &format!("{channel}/{package}"))
+        {
+            return true;
+        }
+        self.matches(preset, place, repository)
+    }
+
     fn matches(&self, preset: &dyn Preset, place: &UpstreamLocation, repository: &str) -> bool {
         let is_match = |name: &str| match &self.matcher {
             Some(pattern) => pattern.fits(name.as_bytes()),
@@ -92,7 +107,7 @@ impl NameRules {
         let mut names =
             subjects.map(|subject| subject.repository).chain(preset.other_repositories(place));
         names.find_map(|name| {
-            let rule = self.deny.iter().find(|rule| rule.matches(preset, place, &name))?;
+            let rule = self.deny.iter().find(|rule| rule.denies(preset, place, &name))?;
             let name = sanitize_name(&name);
             let rule = sanitize_name(&rule.original_text);
             Some(format!("this mirror does not serve {name}, because its rule deny has {rule}"))

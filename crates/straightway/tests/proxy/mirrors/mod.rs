@@ -1,4 +1,5 @@
 //! A node as the mirror of registries and hubs, in front of stand-ins for them.
+mod base_urls;
 mod catalogue;
 mod differential;
 mod digests;
