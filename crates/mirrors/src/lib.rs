@@ -37,8 +37,8 @@ pub use document::{
     DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,
 };
 pub use hub::{
-    HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner, SortedFiles,
-    raw_pointer, raw_to_resolve_path,
+    FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
+    SortedFiles, TableRow, raw_pointer, raw_to_resolve_path,
 };
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use lookup::{IndexEntry, IndexLookup, Search};

@@ -46,6 +46,7 @@ pub use changes::{ChangeCounter, ChangeSnapshot};
 pub use error::ProxyError;
 pub use mirror::commit_pins::{Commit, CommitPinKey, CommitPins, PinError};
 pub use mirror::document_reader::DocumentError;
+pub use mirror::for_buckets::StoredFileFilter;
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::page_spans::{PageSpan, PageSpanCache};

@@ -29,6 +29,7 @@ use crate::explain::{CheckReport, RequestExplainer, RequestPrediction, check};
 use crate::logged::LoggedResult as _;
 use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::document_reader::DocumentError;
+use crate::mirror::for_buckets::StoredFileFilter;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::page_spans::PageSpanCache;
@@ -351,8 +352,8 @@ impl Proxy {
     /// unless the status is 200. The caller must drop the body before its next `.await`, so that buffered documents cannot pile up in
     /// memory.
     ///
-    /// If the node generates a long file list from its own record of the model, the body is empty. The list is then in the response's HTTP
-    /// extensions, as [`SortedFiles`](straightway_mirrors::SortedFiles).
+    /// If the node generates a file list itself, the body is empty. All files of the commit are then in the response's HTTP extensions, as
+    /// [`SortedFiles`](straightway_mirrors::SortedFiles).
     pub fn read_document<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -369,6 +370,19 @@ impl Proxy {
     /// origin.
     pub fn is_stored_for_all<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, bool> {
         Box::pin(self.mirrors.is_stored_for_all(request))
+    }
+
+    /// Whether a mirror could answer this `GET` in full without its origin. `None` if a disk or member that may have the file is silent.
+    pub fn can_serve<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(check::can_serve(&self.mirrors, request))
+    }
+
+    /// Returns the filter for the commit whose file list `request` asks for.
+    pub fn stored_file_filter<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+    ) -> BoxFuture<'a, Option<StoredFileFilter>> {
+        Box::pin(self.mirrors.stored_file_filter(request))
     }
 
     /// Returns the table that records which commit of a model's branch each S3 client is pinned to.

@@ -100,6 +100,31 @@ impl<'a> Pager<'a> {
         }
     }
 
+    /// Returns the part of the prefix that lies inside `folder`, which is empty if the prefix covers all its files.
+    pub fn prefix_in(&self, folder: &ModelFolder) -> &'a str {
+        self.request.prefix.strip_prefix(folder.as_str()).unwrap_or_default()
+    }
+
+    /// Whether the page begins before all files of `folder`, and its prefix covers them.
+    pub fn covers(&self, folder: &ModelFolder) -> bool {
+        self.prefix_in(folder).is_empty() && self.position() <= folder.as_str()
+    }
+
+    /// Whether the page shows only the names of subfolders, and not their files.
+    pub fn groups_subfolders(&self) -> bool {
+        self.request.delimiter.as_deref() == Some("/")
+    }
+
+    /// Adds the common prefix for a subfolder that has files. `path` ends with a slash.
+    pub fn add_subfolder(&mut self, folder: &ModelFolder, path: &str) {
+        let key = [folder.as_str(), path].concat();
+        if path.strip_suffix('/').is_some_and(is_safe_path)
+            && let Some(common_prefix) = self.request.common_prefix(&key)
+        {
+            self.insert(common_prefix, ListEntry::CommonPrefix);
+        }
+    }
+
     /// Returns the finished page.
     pub fn finish(mut self) -> Page {
         let is_truncated = self.entries.len() > self.request.max_keys;

@@ -1,4 +1,5 @@
 //! The `history` command, which lists the recorded ledger changes that match an artifact name or search text.
+mod dates;
 mod filter;
 
 use futures_util::future::BoxFuture;

@@ -17,14 +17,13 @@ use crate::preset::percent_decode;
 
 /// The name to which [`HIDE_XET`](crate::HIDE_XET) renames the `xetHash` field, so that clients ignore it.
 const HIDDEN_XET_HASH_FIELD: &str = "unusedHash";
-const MAX_PAGES: usize = 100;
-/// Maximum total size in bytes of a file listing's pages. The generated response has the same limit.
-const MAX_LIST_BYTES: usize = 8 << 20;
+/// Maximum size in bytes of a response that is generated from a listing's pages. It is enough for 200,000 files.
+const MAX_LIST_BYTES: usize = 96 << 20;
 
 /// The reason why a commit's file listing cannot be used to answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ListError {
-    /// The listing has too many pages or bytes, or the response would be too large.
+    /// The response would be too large.
     #[error("the list of files is too long")]
     TooLong,
     /// A page of the listing is not a JSON array of file and folder entries.
@@ -39,11 +38,9 @@ pub struct ListingScanner<'a> {
     commit: &'a str,
     /// The decoded path of the file or folder that is asked for.
     path: String,
-    page_count: usize,
-    read_bytes: usize,
     /// The matching entries as JSON, each preceded by a comma.
     matches_json: String,
-    file: Option<ListEntry>,
+    file: Option<ListedFile>,
     has_folder: bool,
     description: JsonFields,
     /// Extra per-file fields from the `siblings` array of the repository metadata, keyed by file name.
@@ -98,9 +95,28 @@ impl ListedFile {
     pub fn parse_page(page: &[u8]) -> Result<Vec<Self>, ListError> {
         let entries: Vec<ListEntry> =
             serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
-        let to_listed_file =
-            |entry: ListEntry| Self { digest: entry.digest(), len: entry.size, path: entry.path };
-        Ok(entries.into_iter().filter(ListEntry::is_file).map(to_listed_file).collect())
+        Ok(entries.into_iter().filter(ListEntry::is_file).map(Self::from).collect())
+    }
+
+    fn head_response(&self) -> Response<String> {
+        let mut response = Response::new(String::new());
+        let headers = response.headers_mut();
+        if let Some(digest) = &self.digest
+            && let Ok(etag) = HeaderValue::try_from(format!("\"{}\"", digest.hex()))
+        {
+            headers
+                .extend([(ETAG, etag.clone()), (HeaderName::from_static("x-linked-etag"), etag)]);
+        }
+        headers.insert(CONTENT_LENGTH, self.len.into());
+        headers.insert("x-linked-size", self.len.into());
+        headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        response
+    }
+}
+
+impl From<ListEntry> for ListedFile {
+    fn from(entry: ListEntry) -> Self {
+        Self { digest: entry.digest(), len: entry.size, path: entry.path }
     }
 }
 
@@ -120,8 +136,6 @@ impl<'a> ListingScanner<'a> {
             commit,
             has_folder: path.is_empty(),
             path,
-            page_count: 0,
-            read_bytes: 0,
             matches_json: String::new(),
             file: None,
             description: JsonFields::new(),
@@ -143,23 +157,17 @@ impl<'a> ListingScanner<'a> {
         }
     }
 
-    /// The maximum allowed size of the next page, in bytes.
-    pub fn max_next_page_bytes(&self) -> usize {
-        let remaining = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
-        if self.page_count < MAX_PAGES { remaining.min(Self::MAX_PAGE_BYTES) } else { 0 }
+    /// Supplies the requested file from a table, so that no page has to be fed.
+    pub fn set_file(&mut self, file: Option<ListedFile>) {
+        self.file = file;
     }
 
     /// Scans the next page of the file listing.
     ///
     /// # Errors
-    /// Fails if the page is malformed or larger than [`Self::max_next_page_bytes`], or if the response grows too large. Do not call [`Self::finish`] after
-    /// an error, because files may have been missed.
+    /// Fails if the page is malformed, or if the response grows too large. Do not call [`Self::finish`] after an error, because files may
+    /// have been missed.
     pub fn feed(&mut self, page: &[u8]) -> Result<(), ListError> {
-        if page.len() > self.max_next_page_bytes() {
-            return Err(ListError::TooLong);
-        }
-        self.page_count += 1;
-        self.read_bytes += page.len();
         let mut deserializer = serde_json::Deserializer::from_slice(page);
         let parse_result =
             deserializer.deserialize_seq(&mut *self).and_then(|()| deserializer.end());
@@ -167,15 +175,6 @@ impl<'a> ListingScanner<'a> {
             return Err(ListError::TooLong);
         }
         parse_result.map_err(|_| ListError::Malformed)
-    }
-
-    /// Whether the response may need the file listing's entry for `path`.
-    pub(crate) fn wants(&self, path: &str) -> bool {
-        match &self.request.question {
-            HubQuery::File(_) => path == self.path,
-            HubQuery::Paths(paths) => paths.contains(path),
-            _ => true,
-        }
     }
 
     /// Processes one listing entry that comes from the node's stored record of a model instead of from a listing page.
@@ -186,7 +185,7 @@ impl<'a> ListingScanner<'a> {
     fn process_entry(&mut self, entry: ListEntry) -> serde_json::Result<()> {
         let entry_json = match &self.request.question {
             HubQuery::File(_) if entry.is_file() && entry.path == self.path => {
-                self.file = Some(entry);
+                self.file = Some(entry.into());
                 return Ok(());
             }
             HubQuery::Info { has_blobs } if entry.is_file() => {
@@ -351,7 +350,7 @@ impl ListEntry {
         }
     }
 
-    fn is_file(&self) -> bool {
+    pub(super) fn is_file(&self) -> bool {
         self.kind == "file"
     }
 
@@ -368,20 +367,6 @@ impl ListEntry {
             }
         }
         sibling.to_string()
-    }
-
-    fn head_response(&self) -> Response<String> {
-        let mut response = Response::new(String::new());
-        let headers = response.headers_mut();
-        let digest = self.lfs.as_ref().map_or(&self.oid, |lfs| &lfs.oid);
-        if let Ok(etag) = HeaderValue::try_from(format!("\"{digest}\"")) {
-            headers
-                .extend([(ETAG, etag.clone()), (HeaderName::from_static("x-linked-etag"), etag)]);
-        }
-        headers.insert(CONTENT_LENGTH, self.size.into());
-        headers.insert("x-linked-size", self.size.into());
-        headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-        response
     }
 }
 

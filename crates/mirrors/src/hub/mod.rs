@@ -3,9 +3,11 @@ mod list;
 mod raw;
 mod request;
 mod sorted;
+mod table;
 
 pub(crate) use list::ListEntry;
 pub use list::{ListError, ListedFile, ListingScanner};
 pub use raw::{raw_pointer, raw_to_resolve_path};
 pub use request::{HubQuery, HubRepository, HubRequest};
 pub use sorted::SortedFiles;
+pub use table::{FileTable, TableRow};

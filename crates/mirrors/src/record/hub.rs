@@ -10,7 +10,9 @@ use super::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
 use super::rules::{KindRules, PackagePage};
 use crate::digest::Algorithm;
 use crate::entry::fields_of;
-use crate::hub::{HubRepository, HubRequest, ListEntry, ListingScanner};
+use crate::hub::{
+    FileTable, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner, TableRow,
+};
 use crate::hub_path::{COMMIT_HEADER, is_repository};
 use crate::preset::is_hex;
 
@@ -100,22 +102,44 @@ impl KindRules for ModelRules {
     }
 }
 
-/// Builds the hub API response to `request` from the recorded `model`, assuming that the requested revision points to the model's commit.
-/// Files larger than `xet_threshold` bytes are offered over Xet, the hub's protocol for large files.
+/// Makes the table of a record's files and folders.
+pub fn file_table(model: &ArtifactRecord) -> FileTable {
+    let folders: BTreeSet<_> = model.files.iter().flat_map(RecordedFile::folders).collect();
+    let folders = folders.into_iter().map(|path| TableRow {
+        file: ListedFile { path: path.to_owned(), len: 0, digest: None },
+        is_folder: true,
+        source: 0,
+    });
+    let files = model.files.iter().enumerate().map(|(source, file)| TableRow {
+        file: ListedFile {
+            path: file.name.clone(),
+            len: file.size,
+            digest: Some(file.digest.clone()),
+        },
+        is_folder: false,
+        source,
+    });
+    FileTable::new(files.chain(folders).collect())
+}
+
+/// Builds the hub API response to `request` from the recorded `model` and its [`file_table`], assuming that the requested revision points
+/// to the model's commit. Files larger than `xet_threshold` bytes are offered over Xet, the hub's protocol for large files.
 pub fn hub_response(
     model: &ArtifactRecord,
+    table: &FileTable,
     request: &HubRequest,
     xet_threshold: Option<u64>,
 ) -> Response<String> {
     let mut search = ListingScanner::new(request, &model.version);
     search.set_description(model.description.as_ref());
-    for folder in model.files.iter().flat_map(RecordedFile::folders).collect::<BTreeSet<_>>() {
-        if search.wants(folder) {
-            search.add(ListEntry::folder(folder).with_recorded_fields(model.folders.get(folder)));
-        }
-    }
-    for file in &model.files {
-        if search.wants(&file.name) {
+    let mut rows = table.rows_for(&request.question);
+    // The hub lists folders first.
+    rows.sort_by_key(|row| (!row.is_folder, row.source));
+    for row in rows {
+        let path = &row.file.path;
+        if row.is_folder {
+            search.add(ListEntry::folder(path).with_recorded_fields(model.folders.get(path)));
+        } else if let Some(file) = model.files.get(row.source) {
             let derived_entry = ListEntry::file(&file.name, file.size, &file.digest);
             search.add(
                 derived_entry

@@ -8,7 +8,7 @@ use straightway_mirrors::bundle::{
     EarlierFile, EntryName, EntryReader, EntryStep, ImageParts, ImportMode, LayoutWriter, padding,
 };
 use straightway_mirrors::record::{
-    ArtifactRecord, PackagePage, PageMergeMode, RecordKind, RecordedFile, hub_response,
+    ArtifactRecord, PackagePage, PageMergeMode, RecordKind, RecordedFile, file_table, hub_response,
 };
 use straightway_mirrors::{Algorithm, Digest, HubQuery, HubRepository, HubRequest};
 
@@ -318,7 +318,8 @@ fn a_long_list_has_all_files_and_folders() {
         revision: "main".into(),
         question,
     };
-    let list = hub_response(&model(&files), &request, None);
+    let model = model(&files);
+    let list = hub_response(&model, &file_table(&model), &request, None);
     assert_eq!(serde_json::from_str::<Vec<Value>>(list.body()).unwrap().len(), 1501);
 }
 

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::record::{
     ArtifactRecord, CardError, PageMergeMode, RecordKind, RecordedFile, ServiceEntry,
-    card_description, hub_response,
+    card_description, file_table, hub_response,
 };
 use straightway_mirrors::{Algorithm, Digest, HubRequest, UpstreamLocation, find_preset};
 
@@ -130,6 +130,7 @@ fn a_model_keeps_its_description_and_its_list() {
         parsed(
             hub_response(
                 &model,
+                &file_table(&model),
                 &HubRequest::of(find_preset("huggingface").unwrap(), &place).unwrap(),
                 xet_from,
             )

@@ -6,7 +6,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 use straightway_mirrors::{
-    HubRepository, HubRequest, ListError, ListingScanner, UpstreamLocation, find_preset,
+    FileTable, HubRepository, HubRequest, ListError, ListingScanner, TableRow, UpstreamLocation,
+    find_preset,
 };
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
@@ -23,10 +24,21 @@ fn entry(kind: &str, path: &str) -> Value {
     json!({ "type": kind, "oid": "1".repeat(40), "size": path.len(), "path": path })
 }
 
+/// Returns the pages that the table selects for a request.
+fn needed_pages(request: &HubRequest, entries: &[Value], page_len: usize) -> Vec<String> {
+    let pages: Vec<_> = entries.chunks(page_len).map(|page| json!(page).to_string()).collect();
+    let rows = pages
+        .iter()
+        .enumerate()
+        .flat_map(|(index, page)| TableRow::parse_page(page.as_bytes(), index).unwrap());
+    let indexes = FileTable::new(rows.collect()).pages_for(&request.question);
+    indexes.into_iter().map(|index| pages[index].clone()).collect()
+}
+
 fn answer(request: &HubRequest, entries: &[Value], page_len: usize) -> Response<String> {
     let mut search = ListingScanner::new(request, COMMIT);
-    for page in entries.chunks(page_len) {
-        search.feed(json!(page).to_string().as_bytes()).unwrap();
+    for page in needed_pages(request, entries, page_len) {
+        search.feed(page.as_bytes()).unwrap();
     }
     search.finish()
 }
@@ -101,14 +113,18 @@ fn the_next_page_is_always_one_of_the_same_list() {
 }
 
 #[test]
-fn endless_and_malformed_lists_are_refused() {
-    let request = read("api/models/org/demo/tree/main").unwrap();
-    let padded = format!("[{}]", " ".repeat(1 << 20));
-    for (page, max_pages) in [("[]", 100), (&padded, 8)] {
-        let mut search = ListingScanner::new(&request, COMMIT);
-        let refusal = (0..=max_pages).find_map(|_| search.feed(page.as_bytes()).err());
-        assert_eq!(refusal, Some(ListError::TooLong));
+fn a_folder_needs_only_the_pages_of_its_entries() {
+    let mut entries = vec![entry("directory", "a"), entry("file", "a0"), entry("file", "b/1")];
+    entries.extend((0..50).map(|number| entry("file", &format!("a/{number}"))));
+    for (end, pages) in [("", 2), ("/b?recursive=1", 1), ("/a", 50), ("/none", 0)] {
+        let request = read(&format!("api/models/o/m/tree/main{end}")).unwrap();
+        assert_eq!(needed_pages(&request, &entries, 1).len(), pages, "{end}");
     }
+}
+
+#[test]
+fn malformed_lists_are_refused() {
+    let request = read("api/models/org/demo/tree/main").unwrap();
     for page in ["", "{}", "[1]", "[] []", r#"[{"path":"a"}]"#, "<html>"] {
         let fed = ListingScanner::new(&request, COMMIT).feed(page.as_bytes());
         assert_eq!(fed, Err(ListError::Malformed), "{page}");

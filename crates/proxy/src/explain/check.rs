@@ -46,6 +46,8 @@ pub struct CheckReport {
     pub stored: Option<CheckedResponse>,
     /// Whether the requested file is kept (protected from eviction). Can be true even if the file is missing.
     pub is_kept: bool,
+    /// Whether the origin has recently sent the file with bytes that do not match its digest.
+    pub has_wrong_digest: bool,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
     /// The capacity of this node's cache, and of each owning member's cache that the check consulted.
@@ -68,6 +70,8 @@ pub struct CheckedResponse {
     pub etag: Option<String>,
     /// Whether the origin requires revalidation for every request. If so, the response is not served during an outage, even if it is kept.
     pub needs_origin: bool,
+    /// Whether this is a mirror's shared body, and all its bytes are known to have passed the digest check.
+    pub is_verified: bool,
 }
 
 /// The space of one cache.
@@ -88,6 +92,8 @@ struct WarmCheck {
     /// The cache capacities reported by the other members that this check consulted.
     peer_caches: Mutex<Vec<CacheSpace>>,
     is_kept: AtomicBool,
+    is_verified: AtomicBool,
+    has_wrong_digest: AtomicBool,
 }
 
 pub(crate) async fn check(
@@ -96,13 +102,7 @@ pub(crate) async fn check(
 ) -> CheckReport {
     let bodies = &mirrors.bodies;
     let started_at = Instant::now();
-    let write_deadline = started_at + STORE_TIMEOUT;
-    let visit = Arc::new(WarmCheck {
-        mirrors: mirrors.clone(),
-        write_deadline,
-        peer_caches: Mutex::default(),
-        is_kept: AtomicBool::new(false),
-    });
+    let visit = WarmCheck::new(mirrors, started_at + STORE_TIMEOUT);
     let check_future = async {
         let response = match request.preset() {
             Some(preset) => {
@@ -114,7 +114,7 @@ pub(crate) async fn check(
             None => visit.find(request).await?,
         };
         bodies.store.flush().await.ok_or_log("a warmed response cannot be flushed")?;
-        Some(response)
+        Some(CheckedResponse { is_verified: visit.is_verified.load(Relaxed), ..response })
     };
     let stored = timeout_at(started_at + CHECK_TIMEOUT, check_future).await.ok().flatten();
     let mut caches = std::mem::take(&mut *visit.peer_caches.lock());
@@ -134,11 +134,30 @@ pub(crate) async fn check(
     CheckReport {
         stored,
         is_kept: visit.is_kept.load(Relaxed),
+        has_wrong_digest: visit.has_wrong_digest.load(Relaxed),
         max_object: bodies.max_object_bytes(request, Some(0)),
         caches,
         sizes,
         members: 0,
     }
+}
+
+/// Implements [`Proxy::can_serve`](crate::Proxy::can_serve).
+pub(crate) async fn can_serve(
+    mirrors: &Arc<MirrorService>,
+    request: &Arc<ProxyRequest>,
+) -> Option<bool> {
+    let source = StepSource::DryRun(WarmCheck::new(mirrors, Instant::now()));
+    let result = mirrors.get(request, request.preset()?, source).await;
+    if result.is_ok_and(|response| response.head.status().as_u16() < 400) {
+        return Some(true);
+    }
+    let sees_all_caches = !mirrors.store.is_stalled()
+        && mirrors
+            .bodies
+            .members()
+            .is_none_or(|members| members.is_surely_current() && !members.has_unreachable_member());
+    sees_all_caches.then_some(false)
 }
 
 impl CheckedResponse {
@@ -147,11 +166,23 @@ impl CheckedResponse {
             len: parse_header(headers, &CONTENT_LENGTH),
             etag: parse_header(headers, &ETAG),
             needs_origin: false,
+            is_verified: false,
         }
     }
 }
 
 impl WarmCheck {
+    fn new(mirrors: &Arc<MirrorService>, write_deadline: Instant) -> Arc<Self> {
+        Arc::new(Self {
+            mirrors: mirrors.clone(),
+            write_deadline,
+            peer_caches: Mutex::default(),
+            is_kept: AtomicBool::new(false),
+            is_verified: AtomicBool::new(false),
+            has_wrong_digest: AtomicBool::new(false),
+        })
+    }
+
     /// Finds a completely stored response for `request`. Asks the member that owns the key first, because other members' copies may be
     /// older.
     async fn find(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
@@ -167,6 +198,7 @@ impl WarmCheck {
         let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
         let bodies = &self.mirrors.bodies;
+        self.has_wrong_digest.fetch_or(bodies.had_corrupt_delivery(request), Relaxed);
         let response = match self
             .find_at_owner(request)
             .await
@@ -197,10 +229,11 @@ impl WarmCheck {
         }
         let report = owner::ask(origins, members, request, (CHECK_COMMAND, CHECK_TIMEOUT)).await?;
         // An owner on an older release cannot run the check. Assume that the response is stored, and rely on that member's `Cache-Status`.
-        let Some(CheckReport { stored, caches, is_kept, .. }) = report else {
+        let Some(CheckReport { stored, caches, is_kept, has_wrong_digest, .. }) = report else {
             return Ok(Some(CheckedResponse::default()));
         };
         self.is_kept.fetch_or(is_kept, Relaxed);
+        self.has_wrong_digest.fetch_or(has_wrong_digest, Relaxed);
         let owner_cache = caches.into_iter().find(|cache| cache.member.is_none());
         self.peer_caches
             .lock()
@@ -233,7 +266,20 @@ impl WarmCheck {
                     let needs_origin = cached_response
                         .as_ref()
                         .is_some_and(|response| Grant::for_kept(response, request).is_none());
-                    return Some(CheckedResponse { len: Some(entry.len()), etag, needs_origin });
+                    let is_verified = request.is_for_shared_body()
+                        && match entry.sliced_body() {
+                            Some(body) => {
+                                cache.striped_body(entry).is_none()
+                                    && !store.has_unverified_slice(&body).await
+                            }
+                            None => true,
+                        };
+                    return Some(CheckedResponse {
+                        len: Some(entry.len()),
+                        etag,
+                        needs_origin,
+                        is_verified,
+                    });
                 }
             }
             if !is_in_flight || is_past_deadline {
@@ -264,7 +310,8 @@ impl DryRun for WarmCheck {
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            self.find(request).await.ok_or(ProxyError::NotStored)?;
+            let stored = self.find(request).await.ok_or(ProxyError::NotStored)?;
+            self.is_verified.fetch_or(stored.is_verified, Relaxed);
             // The mirror may need the content of a name entry or a document, such as a file list. For anything else, a `HEAD` is enough.
             let needs_body = request.mirror_request.as_ref().is_some_and(|mirror_request| {
                 matches!(mirror_request.step, MirrorStep::Name)

@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use straightway_mirrors::ListingScanner;
 use thiserror::Error;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -11,6 +10,8 @@ use tokio::time::timeout;
 use crate::error::ProxyError;
 use crate::reason::served::ProxyCacheOutcome;
 
+/// Maximum length of a repository's description. It names every file, which takes about 15 MB for 200,000.
+pub(super) const MAX_DESCRIPTION_BYTES: usize = 32 << 20;
 /// Documents up to this length are exempt from the concurrency limit. Most model documents are shorter, so stalled long downloads do not
 /// delay them.
 const SHORT_BYTES: usize = 64 << 10;
@@ -55,6 +56,7 @@ impl DocumentReader {
     pub(super) async fn read(
         &self,
         served: ProxyCacheOutcome,
+        max_bytes: usize,
         stated_len: Option<usize>,
         mut body: impl Stream<Item = Result<Bytes, ProxyError>> + Unpin,
     ) -> Result<Bytes, DocumentError> {
@@ -64,7 +66,7 @@ impl DocumentReader {
         loop {
             // Apply the limits to the stated length before reading, because the first chunk may already be the whole document.
             let len = document.len().max(stated_len.unwrap_or_default());
-            if len > ListingScanner::MAX_PAGE_BYTES {
+            if len > max_bytes {
                 return Err(DocumentError::TooLong);
             }
             if len > SHORT_BYTES && permit.is_none() {
@@ -83,6 +85,8 @@ mod tests {
 
     use super::*;
 
+    const MAX: usize = 1 << 20;
+
     #[tokio::test(start_paused = true)]
     async fn only_a_few_long_documents_are_in_memory_at_a_time() {
         let reader = DocumentReader::new();
@@ -91,25 +95,29 @@ mod tests {
         for _ in 0..MAX_CONCURRENT_LONG_READS {
             let mut reading = Box::pin(reader.read(
                 ProxyCacheOutcome::Miss,
+                MAX,
                 None,
                 body(SHORT_BYTES + 1).chain(stream::pending()),
             ));
             assert!(reading.as_mut().now_or_never().is_none());
             stalled.push(reading);
         }
-        assert!(reader.read(ProxyCacheOutcome::Miss, None, body(SHORT_BYTES)).await.is_ok());
+        assert!(reader.read(ProxyCacheOutcome::Miss, MAX, None, body(SHORT_BYTES)).await.is_ok());
         assert!(matches!(
-            reader.read(ProxyCacheOutcome::Miss, None, body(SHORT_BYTES + 1)).await,
+            reader.read(ProxyCacheOutcome::Miss, MAX, None, body(SHORT_BYTES + 1)).await,
             Err(DocumentError::Busy)
         ));
-        let stated = reader.read(ProxyCacheOutcome::Miss, Some(SHORT_BYTES + 1), body(0)).await;
+        let stated =
+            reader.read(ProxyCacheOutcome::Miss, MAX, Some(SHORT_BYTES + 1), body(0)).await;
         assert!(matches!(stated, Err(DocumentError::Busy)));
-        assert!(reader.read(ProxyCacheOutcome::Hit, None, body(SHORT_BYTES + 1)).await.is_ok());
+        assert!(
+            reader.read(ProxyCacheOutcome::Hit, MAX, None, body(SHORT_BYTES + 1)).await.is_ok()
+        );
         stalled.pop();
-        assert!(reader.read(ProxyCacheOutcome::Miss, None, body(SHORT_BYTES + 1)).await.is_ok());
-        let too_long = reader
-            .read(ProxyCacheOutcome::Miss, None, body(ListingScanner::MAX_PAGE_BYTES + 1))
-            .await;
+        assert!(
+            reader.read(ProxyCacheOutcome::Miss, MAX, None, body(SHORT_BYTES + 1)).await.is_ok()
+        );
+        let too_long = reader.read(ProxyCacheOutcome::Miss, MAX, None, body(MAX + 1)).await;
         assert!(matches!(too_long, Err(DocumentError::TooLong)));
     }
 }

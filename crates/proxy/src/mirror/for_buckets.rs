@@ -2,23 +2,61 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH};
-use http::{Method, Response, StatusCode};
-use straightway_caching::CacheStatus;
-use straightway_mirrors::{HubQuery, HubRequest, SortedFiles};
+use http::header::{ACCEPT, CONTENT_LENGTH};
+use http::{HeaderValue, Method, Response, StatusCode};
+use straightway_mirrors::record::encoded_path;
+use straightway_mirrors::{HubQuery, HubRequest, ListingScanner};
 
-use super::document_reader::DocumentError;
-use super::reader::MirrorReader;
+use super::document_reader::{DocumentError, MAX_DESCRIPTION_BYTES};
+use super::lists::ACCEPT_TABLE;
+use super::reader::{MirrorReader, NodePath};
 use super::recorded::RecordReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
-use super::visit::known::GeneratedFromList;
+use super::tables::RecordTable;
+use super::visit::known::NameKeys;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
-use crate::reason::Reason;
-use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parse_header};
+use crate::route::spelling;
+
+/// Rules out most unstored files of a commit without reading the disk, because a node may have only a few files of a huge dataset.
+#[derive(Debug)]
+pub struct StoredFileFilter {
+    mirrors: Arc<MirrorService>,
+    record: Option<Arc<RecordTable>>,
+    names: NameKeys,
+    revisions: Vec<String>,
+}
+
+impl StoredFileFilter {
+    /// Whether the operator has excluded the file from the commit's record.
+    pub fn is_omitted(&self, path: &str) -> bool {
+        self.record.as_ref().is_some_and(|record| record.is_omitted(path))
+    }
+
+    /// Whether the file is worth a call of [`Proxy::can_serve`](crate::Proxy::can_serve).
+    pub fn may_be_stored(&self, path: &str) -> bool {
+        let is_omitted = self.is_omitted(path);
+        // A member does not know the keys of the others, and a record may spell the repository in another case.
+        if self.mirrors.members().is_some() || self.record.is_some() && !is_omitted {
+            return !is_omitted;
+        }
+        let NameKeys { prefix, suffixes } = &self.names;
+        let has_name = |file: &str| {
+            self.revisions.iter().any(|revision| {
+                suffixes.iter().any(|suffix| {
+                    self.mirrors.store.may_contain(&format!("{prefix}{revision}/{file}{suffix}"))
+                })
+            })
+        };
+        // Earlier releases stored a file under the client's spelling.
+        let requested = encoded_path(path);
+        let normalized = spelling::path(&requested);
+        has_name(&normalized) || normalized != requested && has_name(&requested)
+    }
+}
 
 impl MirrorService {
     /// Reads a model hub's metadata document, such as a file list, into memory through the cache. Implements
@@ -28,92 +66,90 @@ impl MirrorService {
         client_request: &ProxyRequest,
     ) -> Result<(Response<Bytes>, CacheResult), DocumentError> {
         let preset = client_request.preset().ok_or(ProxyError::NotStored)?;
-        let list_key = self.recorded_list_key(client_request).await;
-        if let Some(files) = list_key.and_then(|key| self.recorded_lists.find(key)) {
-            let hit = CacheResult {
-                status: CacheStatus::hit(0),
-                served: ProxyCacheOutcome::Hit,
-                reason: None,
-            };
-            return Ok((response_with(files), hit));
-        }
         let mut request = client_request
             .subrequest(client_request.method.clone(), client_request.headers.clone());
+        let question =
+            hub_request(self.bucket_reader(client_request)).map(|request| request.question);
+        let is_list = matches!(question, Some(HubQuery::Tree { .. }));
+        if is_list {
+            request.headers.insert(ACCEPT, HeaderValue::from_static(ACCEPT_TABLE));
+        }
+        let max_bytes = match question {
+            Some(HubQuery::Info { .. }) => MAX_DESCRIPTION_BYTES,
+            _ => ListingScanner::MAX_PAGE_BYTES,
+        };
         // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
         request.client.takes_mapped = false;
         let ProxyResponse { head, body, result } =
             self.get_for_client(&Arc::new(request), preset).await?;
+        // In a bucket, a folder that does not exist is empty.
+        if is_list && HubRequest::is_absent(head.status(), head.headers()) {
+            return Ok((Response::new(Bytes::from_static(b"[]")), result));
+        }
         let bytes = match body {
             _ if client_request.method != Method::GET || head.status() != StatusCode::OK => {
                 Bytes::new()
             }
-            // Skip the length limit, because a file list generated from an artifact record is a single page of any length.
+            // Skip the length limit, because a generated document is in memory already.
             ProxyBody::Bytes(bytes) => bytes,
             body => match body.into_delivery() {
                 Some(body) => {
                     let stated_len = parse_header(head.headers(), &CONTENT_LENGTH);
-                    self.document_reader.read(result.served, stated_len, body).await?
+                    self.document_reader.read(result.served, max_bytes, stated_len, body).await?
                 }
                 None => Bytes::new(),
             },
         };
-        let is_generated = result.reason == Some(Reason::OwnAnswer)
-            || head.extensions().get::<GeneratedFromList>().is_some();
-        let files = list_key
-            .filter(|_| is_generated)
-            .and_then(|key| self.recorded_lists.parse_and_insert(key, &bytes));
-        Ok((files.map_or_else(|| head.map(|()| bytes), response_with), result))
+        Ok((head.map(|()| bytes), result))
     }
 
-    /// Returns the key under which a model's file list is cached in memory. The request must be for the file list of a commit, the node
-    /// must have an artifact record for that commit, and the request must have no hub credentials. Otherwise returns `None`.
-    async fn recorded_list_key(self: &Arc<Self>, client_request: &ProxyRequest) -> Option<u64> {
-        if client_request.method != Method::GET
-            || client_request.headers.contains_key(AUTHORIZATION)
+    /// Implements [`Proxy::stored_file_filter`](crate::Proxy::stored_file_filter).
+    pub(crate) async fn stored_file_filter(
+        self: &Arc<Self>,
+        client_request: &ProxyRequest,
+    ) -> Option<StoredFileFilter> {
+        let reader = self.bucket_reader(client_request);
+        let HubRequest { repository, revision, .. } = hub_request(reader)?;
+        let mut record = None;
+        if let Some(records) = RecordReader::load_for_model(reader, &repository).await
+            && let Some(version) = records.version(&revision).await
         {
-            return None;
+            record = records.table(&version.artifact).await;
         }
-        let target = client_request.original.path_and_query.as_str();
-        let source = StepSource::Cache;
-        let reader = MirrorReader {
-            mirrors: self,
-            client_request,
-            host: None,
-            credentials: None,
-            source: &source,
-        };
-        let path = reader.locate(target.strip_prefix(&client_request.route.settings.path)?)?;
-        let hub_request = HubRequest::of(client_request.preset()?, &path.located.place)?;
-        let HubQuery::Tree { .. } = hub_request.question else { return None };
-        let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;
-        let state = (records.result_cache_key(), client_request.route.name(), target);
-        records.has_version(hub_request.commit()?).then(|| self.recorded_lists.key(state))
+        let names = NameKeys::new(reader, &repository)?;
+        let revisions = names.revisions(&self.store, Some(&revision)).await;
+        Some(StoredFileFilter { mirrors: self.clone(), record, names, revisions })
     }
 
     /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements
     /// [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).
     pub(crate) async fn is_stored_for_all(self: &Arc<Self>, client_request: &ProxyRequest) -> bool {
-        let target = &client_request.original.path_and_query;
-        let source = StepSource::Cache;
-        let reader = MirrorReader {
+        let reader = self.bucket_reader(client_request);
+        let Some(path) = requested_path(reader) else { return false };
+        client_request.route.refusal(&client_request.original.path_and_query, false).is_none()
+            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+    }
+
+    /// S3 clients have no login at the hub, so their reader is anonymous.
+    fn bucket_reader<'a>(
+        self: &'a Arc<Self>,
+        client_request: &'a ProxyRequest,
+    ) -> MirrorReader<'a> {
+        MirrorReader {
             mirrors: self,
             client_request,
             host: None,
             credentials: None,
-            source: &source,
-        };
-        let relative_path = target.as_str().strip_prefix(&client_request.route.settings.path);
-        let Some(path) = relative_path.and_then(|relative_path| reader.locate(relative_path))
-        else {
-            return false;
-        };
-        client_request.route.refusal(target, false).is_none()
-            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+            source: &StepSource::Cache,
+        }
     }
 }
 
-fn response_with(files: SortedFiles) -> Response<Bytes> {
-    let mut response = Response::default();
-    response.extensions_mut().insert(files);
-    response
+fn requested_path(reader: MirrorReader<'_>) -> Option<NodePath> {
+    let request = reader.client_request;
+    reader.locate(request.original.path_and_query.as_str().strip_prefix(request.route_path())?)
+}
+
+fn hub_request(reader: MirrorReader<'_>) -> Option<HubRequest> {
+    HubRequest::of(reader.client_request.preset()?, &requested_path(reader)?.located.place)
 }

@@ -1,48 +1,105 @@
 //! Reads a hub commit's file list, and resolves branches to commits, from cached responses or artifact records.
-use http::header::{AGE, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::{ServiceEntry, description_in, hub_response};
-use straightway_mirrors::{HubQuery, HubRepository, HubRequest, ListError, ListingScanner};
+use std::sync::Arc;
 
-use super::reader::{MirrorReader, ReadFailure, read_body};
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG};
+use http::{HeaderValue, Response, StatusCode};
+use percent_encoding::percent_decode_str;
+use straightway_mirrors::record::{ArtifactRecord, ServiceEntry, description_in, hub_response};
+use straightway_mirrors::{
+    FileTable, HubQuery, HubRepository, HubRequest, ListingScanner, SortedFiles,
+};
+
+use super::document_reader::MAX_DESCRIPTION_BYTES;
+pub(super) use super::hub_documents::{OnMissingPage, read_to_vec};
+use super::reader::{MirrorReader, ReadFailure};
 use super::recorded::RecordReader;
-use crate::cache::response::ProxyResponse;
+use super::tables::{ListEnd, ListTable};
 use crate::logged::LoggedResult as _;
 use crate::records::Revocation;
-use crate::request::mirrored::{MirrorStep, parse_header};
+use crate::request::mirrored::MirrorStep;
 
-/// Maximum length of a repository description or branch list that is read to resolve a branch.
-const MAX_BRANCH_INFO_BYTES: usize = 4 << 20;
-
-/// Whether to fetch an uncached page of a commit's file list from the hub, or to fail.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnMissingPage {
-    Fetch,
-    Fail,
-}
+/// The `Accept` value with which the S3 listener takes a generated list as [`SortedFiles`], in the extensions of an empty response.
+pub(super) const ACCEPT_TABLE: &str = "application/vnd.straightway.table";
 
 impl MirrorReader<'_> {
     /// Answers a hub request from the commit's stored file list or artifact record. If the request is for a listed file, the response has
-    /// headers but no body.
+    /// headers but no body. A file whose digest is masked gets no answer, because clients name their files by the `ETag`.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
-        let mut search = ListingScanner::new(request, &commit);
+        let mut description = None;
         if let HubQuery::Info { has_blobs } = request.question {
-            let description = match self.description(request, &commit).await {
+            description = match Box::pin(self.description(request, &commit)).await {
                 Some(stored) if !has_blobs => return Some(stored),
                 Some(stored) => description_in(stored.body().as_bytes(), &commit),
                 None => Box::pin(self.recorded_description(request, &commit)).await,
             };
-            search.set_description(description.as_ref());
         }
-        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
-        if let Ok(response) = self.read_list(search, request, &commit, OnMissingPage::Fail).await {
-            return Some(response);
+        for reader in self.with_anonymous_fallback() {
+            let answer = reader.answer_from_pages(request, &commit, description.as_ref());
+            if let Some(response) = Box::pin(answer).await {
+                return Some(response);
+            }
         }
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let model = &Box::pin(records.version(&commit)).await?.artifact;
-        Some(hub_response(model, request, self.client_request.route.xet_threshold()))
+        Some(self.answer_from_record(model, &records.table(model).await?.files, request))
+    }
+
+    pub(super) fn answer_from_record(
+        self,
+        model: &ArtifactRecord,
+        files: &Arc<FileTable>,
+        request: &HubRequest,
+    ) -> Response<String> {
+        let xet_threshold = self.client_request.route.xet_threshold();
+        self.table_response(files, request)
+            .unwrap_or_else(|| hub_response(model, files, request, xet_threshold))
+    }
+
+    async fn answer_from_pages(
+        self,
+        request: &HubRequest,
+        commit: &str,
+        description: Option<&ServiceEntry>,
+    ) -> Option<Response<String>> {
+        let table = self.list_table(&request.repository, commit).await?;
+        if let Some(response) = file_response(&table, request, commit) {
+            let is_masked =
+                response.status() == StatusCode::OK && !response.headers().contains_key(ETAG);
+            return (!is_masked).then_some(response);
+        }
+        if table.end != ListEnd::Complete {
+            return None;
+        }
+        if let Some(response) = self.table_response(&table.files, request) {
+            return Some(response);
+        }
+        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+        let mut search = ListingScanner::new(request, commit);
+        search.set_description(description);
+        for index in table.files.pages_for(&request.question) {
+            let page = self.page(&table.pages[index], OnMissingPage::Fail).await?;
+            let page = read_to_vec(page, ListingScanner::MAX_PAGE_BYTES).await;
+            search
+                .feed(&page.ok_or_log("a stored list cannot be read")?)
+                .ok_or_log("a stored list gives no answer")?;
+            tokio::task::yield_now().await;
+        }
+        Some(search.finish())
+    }
+
+    fn table_response(
+        self,
+        files: &Arc<FileTable>,
+        request: &HubRequest,
+    ) -> Option<Response<String>> {
+        let HubQuery::Tree { .. } = request.question else { return None };
+        if self.client_request.headers.get(ACCEPT)? != ACCEPT_TABLE {
+            return None;
+        }
+        let mut response = Response::default();
+        response.extensions_mut().insert(SortedFiles::new(files.clone()));
+        Some(response)
     }
 
     /// Resolves the request's revision to a commit ID from local data, without contacting the hub.
@@ -83,7 +140,7 @@ impl MirrorReader<'_> {
             && !records.has_version(&revision)
         {
             let list_path = request.repository.list_path(&revision);
-            if matches!(self.page(&list_path, OnMissingPage::Fail).await, Ok(Some(_))) {
+            if self.page(&list_path, OnMissingPage::Fail).await.is_some() {
                 return Some(HubRequest { revision, ..request.clone() });
             }
             revision = records.last_assigned_version(&branch)?.to_owned();
@@ -102,17 +159,11 @@ impl MirrorReader<'_> {
         for path in request.repository.pointer_paths(&request.revision) {
             let Some(path) = self.locate(&path) else { continue };
             for reader in self.with_anonymous_fallback() {
-                let Some(response) = reader.get_stored(&path, MirrorStep::Whole).await else {
-                    continue;
-                };
-                let age_secs: u64 = parse_header(response.head.headers(), &AGE).unwrap_or_default();
-                let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
-                let document = read_to_vec(response, MAX_BRANCH_INFO_BYTES)
-                    .await
-                    .ok_or_log("a stored revision cannot be read")
-                    .unwrap_or_default();
-                let commit = HubRepository::commit_in(&document, &request.revision);
-                candidates.extend(commit.map(|(commit, _)| (age_secs, commit)));
+                if let Some((age_secs, Some((commit, _)))) =
+                    reader.commit_in(&path, &request.revision).await
+                {
+                    candidates.push((age_secs, commit));
+                }
             }
         }
         candidates.into_iter().min_by_key(|(age_secs, _)| *age_secs)
@@ -129,7 +180,7 @@ impl MirrorReader<'_> {
                 else {
                     continue;
                 };
-                let document = read_to_vec(response, MAX_BRANCH_INFO_BYTES)
+                let document = read_to_vec(response, MAX_DESCRIPTION_BYTES)
                     .await
                     .ok_or_log("a stored revision cannot be read")
                     .unwrap_or_default();
@@ -154,59 +205,20 @@ impl MirrorReader<'_> {
         records.version(commit).await?.artifact.description.clone()
     }
 
-    /// Answers `request` from the commit's file list. Reads all pages, because a partial list cannot prove that a file is absent.
+    /// Reads the commit's whole file list, and answers a request for a file from it.
     pub(super) async fn search(
         self,
         request: &HubRequest,
         commit: &str,
         on_missing: OnMissingPage,
     ) -> Result<Response<String>, ReadFailure> {
-        self.read_list(ListingScanner::new(request, commit), request, commit, on_missing).await
-    }
-
-    async fn read_list(
-        self,
-        mut search: ListingScanner<'_>,
-        request: &HubRequest,
-        commit: &str,
-        on_missing: OnMissingPage,
-    ) -> Result<Response<String>, ReadFailure> {
-        let mut next_path = Some(request.repository.list_path(commit));
-        while let Some(path) = next_path {
-            if search.max_next_page_bytes() == 0 {
-                return Err(ReadFailure::TooLong);
+        let table = self.read_list(&request.repository, commit, on_missing).await;
+        match table.end {
+            ListEnd::Complete => {
+                file_response(&table, request, commit).ok_or(ReadFailure::Unavailable)
             }
-            let page = self
-                .page(&path, on_missing)
-                .await
-                .ok_or_log("a page of a list cannot be fetched")
-                .flatten()
-                .ok_or(ReadFailure::Unavailable)?;
-            next_path = request.repository.next_page(commit, page.head.headers());
-            search.feed(&read_to_vec(page, search.max_next_page_bytes()).await?).map_err(
-                |error| match error {
-                    ListError::TooLong => ReadFailure::TooLong,
-                    ListError::Malformed => ReadFailure::Unavailable,
-                },
-            )?;
-            tokio::task::yield_now().await;
-        }
-        Ok(search.finish())
-    }
-
-    /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.
-    async fn page(
-        self,
-        path: &str,
-        on_missing: OnMissingPage,
-    ) -> Result<Option<ProxyResponse>, ReadFailure> {
-        let Some(path) = self.locate(path) else { return Ok(None) };
-        match self.get_stored_or_public(&path, MirrorStep::Whole).await {
-            None if on_missing == OnMissingPage::Fetch => self
-                .send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
-                .await
-                .map(Some),
-            stored_page => Ok(stored_page),
+            ListEnd::TooLong => Err(ReadFailure::TooLong),
+            ListEnd::Missing(_) => Err(ReadFailure::Unavailable),
         }
     }
 
@@ -247,14 +259,15 @@ impl MirrorReader<'_> {
     }
 }
 
-pub(super) async fn read_to_vec(
-    response: ProxyResponse,
-    limit: usize,
-) -> Result<Vec<u8>, ReadFailure> {
-    if response.head.status() != StatusCode::OK {
-        return Err(ReadFailure::Status(response.head.status()));
-    }
-    let mut bytes = Vec::new();
-    read_body(response, limit, |chunk| bytes.extend_from_slice(chunk)).await?;
-    Ok(bytes)
+/// Answers a request for a file from a list's table. Returns `None` if a missing page may have the file.
+fn file_response(
+    table: &ListTable,
+    request: &HubRequest,
+    commit: &str,
+) -> Option<Response<String>> {
+    let HubQuery::File(path) = &request.question else { return None };
+    let row = table.files.file(&percent_decode_str(path).decode_utf8_lossy());
+    let mut search = ListingScanner::new(request, commit);
+    search.set_file(row.map(|row| row.file.clone()));
+    (row.is_some() || table.end == ListEnd::Complete).then(|| search.finish())
 }

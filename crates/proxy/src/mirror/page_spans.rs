@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use straightway_mirrors::ListedFile;
+use straightway_mirrors::TableRow;
 
 use crate::bounded_table::BoundedTable;
 use crate::route::Route;
@@ -36,10 +36,10 @@ impl PageSpanCache {
         (age < SPAN_TTL).then_some(span)
     }
 
-    /// Records the path range of `files` and the `next` link for the file list page at `target`.
-    pub fn note(&self, route: &Route, target: &str, files: &[ListedFile], next: Option<&str>) {
-        let lowest = files.iter().map(|file| file.path.as_str()).min();
-        let highest = files.iter().map(|file| file.path.as_str()).max();
+    /// Records the path range of `rows` and the `next` link for the file list page at `target`.
+    pub fn note(&self, route: &Route, target: &str, rows: &[TableRow], next: Option<&str>) {
+        let lowest = rows.iter().map(|row| row.file.path.as_str()).min();
+        let highest = rows.iter().map(|row| row.file.path.as_str()).max();
         if [lowest, highest, next].into_iter().flatten().map(str::len).sum::<usize>()
             <= MAX_SPAN_BYTES
         {

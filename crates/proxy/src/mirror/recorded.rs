@@ -13,13 +13,11 @@ use straightway_mirrors::record::{
 use straightway_mirrors::{ArtifactName, HubRepository, StorageForm, UpstreamLocation};
 
 use super::reader::{MirrorReader, NodePath};
+use super::tables::RecordTable;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
 use crate::route::spelling;
-
-/// Maximum number of files to check when deciding whether a client may see an imported artifact. One readable file is enough.
-const MAX_ACCESS_CHECK_FILES: usize = 256;
 
 pub(super) struct RecordReader<'a> {
     pub(super) reader: MirrorReader<'a>,
@@ -93,20 +91,29 @@ impl<'a> RecordReader<'a> {
     /// The record of a version, if the client may see it.
     pub(super) async fn version(&self, version: &str) -> Option<&StoredRecord> {
         let record = self.all().into_iter().find(|record| record.artifact.version == version)?;
-        let mut files: Vec<_> = record.artifact.chosen_files().collect();
+        let table = self.table(&record.artifact).await?;
         // Check access with the largest files. A gated model lets all clients read its README, but hides the digests of the other files.
-        files.sort_by_key(|file| std::cmp::Reverse(file.size));
-        files.truncate(if record.reason == RecordReason::Imported {
-            MAX_ACCESS_CHECK_FILES
-        } else {
-            1
-        });
-        for file in files {
+        let tries = if record.reason == RecordReason::Imported { table.largest.len() } else { 1 };
+        for index in table.largest.iter().take(tries) {
+            let file = record.artifact.files.get(*index)?;
             if self.may_read(&record.artifact.path_of(file)).await {
                 return Some(record);
             }
         }
         None
+    }
+
+    /// Returns the table of one of these records, without checking the client's access.
+    pub(super) async fn table(&self, record: &ArtifactRecord) -> Option<Arc<RecordTable>> {
+        let source = (&self.root, record.name(), &record.index);
+        // Rows refer to files by index, so a table fits only the parsed copy that it was made from.
+        let version = (self.records.generation, std::ptr::from_ref(record).addr());
+        let make = async {
+            let table = RecordTable::new(record);
+            let bytes = table.files.memory_bytes();
+            Some((table, bytes))
+        };
+        self.reader.mirrors.tables.records.find_or_make(source, version, make).await
     }
 
     /// Whether the client may see any recorded version for which `is_wanted` returns true.

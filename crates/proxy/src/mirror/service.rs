@@ -7,10 +7,10 @@ use super::lfs_links::LfsLinkCache;
 use super::page_spans::PageSpanCache;
 use super::pulls::PullTable;
 use super::recent::{ResultCaches, ReusePolicy, StoredRevision};
-use super::recorded_lists::RecordedListCache;
 use super::redirects::RedirectCache;
 use super::revoked::RevocationDetector;
 use super::served::IndexVersionTracker;
+use super::tables::Tables;
 use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
@@ -34,7 +34,7 @@ pub(crate) struct MirrorService {
     pub(crate) page_spans: PageSpanCache,
     pub(crate) pulls: PullTable,
     pub(super) recent_results: ResultCaches,
-    pub(super) recorded_lists: RecordedListCache,
+    pub(super) tables: Tables,
     pub(super) tokens: TokenCache,
     pub(super) denials: RevocationDetector,
     pub(super) document_reader: DocumentReader,
@@ -57,7 +57,7 @@ impl MirrorService {
             page_spans: PageSpanCache::default(),
             pulls: PullTable::default(),
             recent_results: ResultCaches::default(),
-            recorded_lists: RecordedListCache::new(),
+            tables: Tables::default(),
             tokens: TokenCache::default(),
             redirects: RedirectCache::default(),
             denials: RevocationDetector::default(),

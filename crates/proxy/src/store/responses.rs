@@ -434,6 +434,24 @@ impl ResponseStore {
         self.cache.sorted_keys(prefix, max_keys).await
     }
 
+    /// Returns up to `max_folders` names that stand between `prefix` and the next slash in a key. Reads one key of each folder.
+    pub(crate) async fn folders(&self, prefix: &str, max_folders: usize) -> Vec<String> {
+        let mut folders = Vec::new();
+        let mut after = prefix.to_owned();
+        for _ in 0..max_folders {
+            let Some(key) = self.cache.keys_after(prefix, &after, 1).await.pop() else { break };
+            let folder = key.strip_prefix(prefix).and_then(|rest| rest.split_once('/'));
+            after = match folder {
+                Some((folder, _)) => {
+                    folders.push(folder.to_owned());
+                    format!("{prefix}{folder}/{}", char::MAX)
+                }
+                None => key,
+            };
+        }
+        folders
+    }
+
     /// Whether the cache might contain `key`, or is currently writing it. Does not wait for the disk.
     pub fn may_contain(&self, key: &str) -> bool {
         self.cache.may_contain(key)

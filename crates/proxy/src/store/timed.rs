@@ -146,6 +146,18 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, list).await?.ok_or(StoreError::KeysIncomplete)
     }
 
+    /// Like [`Self::sorted_keys`], but begins after the key `after`.
+    pub(super) async fn keys_after(
+        &self,
+        prefix: &str,
+        after: &str,
+        max_keys: usize,
+    ) -> Vec<String> {
+        let list = || async { Ok(self.cache.sorted_keys(prefix, Some(after), max_keys).await) };
+        let keys = self.watch.limit(DISK_TIMEOUT, list).await;
+        keys.ok_or_log("keys cannot be listed").flatten().unwrap_or_default()
+    }
+
     pub(super) fn open_known(&self, known: &Known) -> Option<Object> {
         self.cache.open_known(known)
     }

@@ -3,7 +3,8 @@ use straightway_testing::http::Client;
 
 use crate::nodes::Nodes;
 use crate::scripted::publisher::Publisher;
-use crate::scripted::s3::S3Client;
+use crate::scripted::s3::{S3Client, elements};
+use crate::scripted::site::Site;
 
 #[test]
 fn a_reader_keeps_its_commit_at_another_member() {
@@ -71,4 +72,32 @@ fn a_token_for_one_branch_works_at_each_member_of_a_private_cluster() {
         let claim = [("straightway-member", "1")];
         assert_eq!(nodes.get(at, "/huggingface/org/m/resolve/main/a", &claim).status, 401);
     }
+}
+
+#[test]
+fn offline_members_list_the_same_files_with_the_date_of_their_import() {
+    let hub = Publisher::start();
+    hub.push_model("org/m", &[("a", b"1"), ("b", b"2"), ("c", b"3"), ("onnx/d", b"4")]);
+    let connected = Site::connected(&hub.routes());
+    connected.warm("huggingface:org/m", &["--exclude", "onnx/"]);
+    let bundle = connected.export(&["huggingface:org/m"]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("s3 = '127.0.0.1:0'\n{}", hub.routes())).unwrap();
+    let nodes = Nodes::start_with(3, &["--offline", "--config", file.path().to_str().unwrap()]);
+    nodes.wait_for("the import", |nodes| nodes.cli(0, &["import", &bundle]).status.success());
+    let mut dates = Vec::new();
+    for (at, key_id) in ["ann", "bob", "eve"].into_iter().enumerate() {
+        let client = S3Client::signing(nodes.node(at), key_id, "any");
+        nodes.wait_for("the member has a majority", |_| {
+            let list = client.request("GET", "?prefix=org/m/", &[]);
+            if list.status != 200 {
+                return false;
+            }
+            assert_eq!(elements(&list, "Key"), ["org/m/a", "org/m/b", "org/m/c"], "at {at}");
+            dates.extend(elements(&list, "LastModified"));
+            true
+        });
+    }
+    dates.dedup();
+    assert!(dates.len() == 1 && dates[0].as_str() > "2011", "{dates:?}");
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
-use straightway_mirrors::{HubQuery, HubRequest, StorageForm, UpstreamLocation};
+use straightway_mirrors::{HubQuery, HubRepository, HubRequest, StorageForm, UpstreamLocation};
 
 use super::MirrorHandler;
 use super::response::{as_client, grants_access, join_name_and_body, set_body};
@@ -21,14 +21,56 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, SharedBodyId, parse_header};
+use crate::store::responses::ResponseStore;
 
 /// Maximum number of revisions to search for a file. Also limits how many cached files are checked to prove that a client may read a
 /// repository.
 const MAX_TRIES: usize = 32;
+/// Maximum number of keys that are searched for a file that a client may read.
+const MAX_SEARCHED_KEYS: usize = 4096;
 
 /// Response extension that marks a response generated from a stored file list or artifact record.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::mirror) struct GeneratedFromList;
+
+/// The form of the cache keys of a repository's name entries that one client may read: the prefix, `REVISION/FILE` and a suffix.
+#[derive(Debug)]
+pub(in crate::mirror) struct NameKeys {
+    pub(in crate::mirror) prefix: String,
+    pub(in crate::mirror) suffixes: Vec<String>,
+}
+
+impl NameKeys {
+    pub(in crate::mirror) fn new(
+        reader: MirrorReader<'_>,
+        repository: &HubRepository,
+    ) -> Option<Self> {
+        const ANY: &str = "revision/file";
+        let path = reader.locate(&(repository.files_path() + ANY))?;
+        let prefix = path.located.target.key.strip_suffix(ANY)?.to_owned();
+        let readers = reader.with_anonymous_fallback().into_iter();
+        let suffixes =
+            readers.flat_map(|reader| reader.key_suffixes(&path, MirrorStep::Name)).collect();
+        Some(Self { prefix, suffixes })
+    }
+
+    /// Returns the revisions to search for a file: `commit`, the default branch, and then the others in this node's cache. The default
+    /// branch is always included, because its cache entries may be on other members.
+    pub(in crate::mirror) async fn revisions(
+        &self,
+        store: &ResponseStore,
+        commit: Option<&str>,
+    ) -> Vec<String> {
+        let mut others = store.folders(&self.prefix, MAX_TRIES).await;
+        others.retain(|revision| Some(revision.as_str()) != commit && revision != HubRequest::MAIN);
+        commit.into_iter().chain([HubRequest::MAIN]).map(str::to_owned).chain(others).collect()
+    }
+
+    fn file_of<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let rest = key.strip_prefix(&self.prefix)?;
+        self.suffixes.iter().find_map(|suffix| rest.strip_suffix(suffix))
+    }
+}
 
 impl MirrorHandler<'_> {
     /// Answers the request from stored file lists, or from the same file in another revision. Returns `None` if the cache has too little
@@ -106,10 +148,9 @@ impl MirrorHandler<'_> {
         if Box::pin(self.reader().recorded_commit(&hub_request, Some(&commit))).await.is_some() {
             return None;
         }
-        let stored_files = self.stored_files(&hub_request).await;
         let commit_request = HubRequest { revision: commit, ..hub_request };
-        let name_entry = self.name_in_commit(&commit_request, &stored_files).await.ok()?;
-        let paths = self.candidate_paths(&commit_request, commit_request.commit(), &stored_files);
+        let name_entry = self.name_in_commit(&commit_request).await.ok()?;
+        let paths = self.candidate_paths(&commit_request, commit_request.commit()).await;
         // Require a cached body even for `HEAD`, because the stale file is better than newer headers whose body is unavailable.
         self.stored_body(name_entry, &paths).await
     }
@@ -171,133 +212,122 @@ impl MirrorHandler<'_> {
         hub_request: Option<HubRequest>,
         requested_path: NodePath,
     ) -> Option<ProxyResponse> {
-        let mut paths = vec![requested_path.clone()];
-        let mut name_entry =
+        let stored_entry =
             self.reader().get_stored_or_public(&requested_path, MirrorStep::Name).await;
-        if let Some(hub_request) = hub_request {
-            let stored_files = self.stored_files(&hub_request).await;
-            if name_entry.is_none() {
-                let commit = self.reader().commit_of(&hub_request).await?;
-                let commit_request = HubRequest { revision: commit, ..hub_request.clone() };
-                match self.name_in_commit(&commit_request, &stored_files).await {
-                    Ok(entry) => name_entry = Some(entry),
-                    Err(list_response) => {
-                        return self
-                            .answer_from_file_list(&commit_request, list_response?, &stored_files)
-                            .await;
-                    }
+        let name_entry = if let Some(name_entry) = stored_entry {
+            name_entry
+        } else {
+            let hub_request = hub_request.clone()?;
+            let commit = self.reader().commit_of(&hub_request).await?;
+            let commit_request = HubRequest { revision: commit, ..hub_request };
+            match self.name_in_commit(&commit_request).await {
+                Ok(name_entry) => name_entry,
+                Err(list_response) => {
+                    return self.answer_from_file_list(&commit_request, list_response?).await;
                 }
             }
-            let commit = HubRequest::commit_of(name_entry.as_ref()?.head.headers());
-            paths.extend(self.candidate_paths(&hub_request, commit, &stored_files));
-        }
+        };
         if self.client_request.method == Method::HEAD {
             return self
-                .fetch_named_body(name_entry?)
+                .fetch_named_body(name_entry)
                 .await
                 .ok_or_log("the body of a name entry is unavailable");
         }
-        self.stored_body(name_entry?, &paths).await
+        let mut paths = vec![requested_path];
+        if let Some(hub_request) = &hub_request {
+            let commit = HubRequest::commit_of(name_entry.head.headers());
+            paths.extend(self.candidate_paths(hub_request, commit).await);
+        }
+        self.stored_body(name_entry, &paths).await
     }
 
     /// Finds a file's name entry (a bodiless response that points to a shared body). Looks in the commit that `commit_request` requests,
-    /// and then in other revisions where the file is identical. `stored_files` lists the cached files as `REVISION/FILE`. If no entry is
-    /// found, `Err` holds a response generated from the commit's file list, or `None` without such a list.
+    /// and then in other revisions. Their entry must name that commit, or have the digest that the commit's list states. If no entry is
+    /// found, `Err` holds a response generated from the list, or `None` if no list describes the file.
     async fn name_in_commit(
         &self,
         commit_request: &HubRequest,
-        stored_files: &[String],
     ) -> Result<ProxyResponse, Option<Response<String>>> {
         let reader = self.reader();
-        let paths = self.candidate_paths(commit_request, commit_request.commit(), stored_files);
+        let commit = commit_request.revision.as_str();
+        let paths = self.candidate_paths(commit_request, Some(commit)).await;
         let (commit_path, other_paths) = paths.split_first().ok_or(None)?;
         if let Some(name_entry) = reader.get_stored_or_public(commit_path, MirrorStep::Name).await {
             return Ok(name_entry);
         }
-        let list_response = reader.answer_from_list(commit_request).await.ok_or(None)?;
-        let Some(etag) = list_response.headers().get(ETAG) else { return Err(Some(list_response)) };
+        let list_response = reader.answer_from_list(commit_request).await;
+        let is_same_file = |headers: &HeaderMap| match &list_response {
+            Some(listed) => {
+                listed.headers().get(ETAG).is_some_and(|etag| headers.get(ETAG) == Some(etag))
+            }
+            None => HubRequest::commit_of(headers) == Some(commit),
+        };
         for path in other_paths {
             let Some(mut name_entry) = reader.get_stored_or_public(path, MirrorStep::Name).await
             else {
                 continue;
             };
             let headers = name_entry.head.headers_mut();
-            if let Some(former_headers) = former::extract_headers(headers)
-                .filter(|former_headers| former_headers.get(ETAG) == Some(etag))
-            {
+            if let Some(former_headers) = former::extract_headers(headers).filter(is_same_file) {
                 *headers = former_headers;
             }
-            if headers.get(ETAG) == Some(etag) {
-                HubRequest::set_commit(headers, &commit_request.revision);
+            if is_same_file(headers) {
+                HubRequest::set_commit(headers, commit);
                 return Ok(name_entry);
             }
         }
-        Err(Some(list_response))
+        Err(list_response)
     }
 
     /// Handles a file that is not cached for this client. `list_response` is a response generated from the commit's file list, and is
     /// returned if the client may see it. A 404 is always returned. Any other response requires a `HEAD` request, and read access to one of
-    /// the repository's cached files (`stored_files`).
+    /// the repository's cached files.
     async fn answer_from_file_list(
         &self,
         commit_request: &HubRequest,
         list_response: Response<String>,
-        stored_files: &[String],
     ) -> Option<ProxyResponse> {
-        if list_response.status() == StatusCode::NOT_FOUND {
-            return Some(to_stale_response(self.client_request, list_response));
-        }
-        if self.client_request.method != Method::HEAD {
-            return None;
-        }
+        let is_visible = list_response.status() == StatusCode::NOT_FOUND
+            || self.client_request.method == Method::HEAD
+                && self.may_read_a_file(&commit_request.repository).await;
+        is_visible.then(|| to_stale_response(self.client_request, list_response))
+    }
+
+    /// Whether this node stores a name entry of the repository that the client may read.
+    async fn may_read_a_file(&self, repository: &HubRepository) -> bool {
         let reader = self.reader();
-        let files_path = commit_request.repository.files_path();
-        for file in stored_files.iter().take(MAX_TRIES) {
-            let Some(path) = reader.locate(&format!("{files_path}{file}")) else { continue };
-            if reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some() {
-                return Some(to_stale_response(self.client_request, list_response));
+        let Some(names) = NameKeys::new(reader, repository) else { return false };
+        let files_path = repository.files_path();
+        // The first keys are enough, unless they all belong to other logins.
+        for max_keys in [MAX_TRIES, MAX_SEARCHED_KEYS] {
+            let keys = self.mirrors.store.sorted_keys(&names.prefix, max_keys).await;
+            let files: Vec<_> =
+                keys.iter().filter_map(|key| names.file_of(key)).take(MAX_TRIES).collect();
+            for file in files {
+                if let Some(path) = reader.locate(&format!("{files_path}{file}"))
+                    && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+                {
+                    return true;
+                }
             }
         }
-        None
+        false
     }
 
-    /// Lists the repository's files that have local cache entries readable by this client, as `REVISION/FILE`.
-    async fn stored_files(&self, hub_request: &HubRequest) -> Vec<String> {
-        const ANY: &str = "revision/file";
-        let reader = self.reader();
-        let Some(path) = reader.locate(&(hub_request.repository.files_path() + ANY)) else {
-            return Vec::new();
-        };
-        let Some(prefix) = path.located.target.key.strip_suffix(ANY) else { return Vec::new() };
-        let readers = reader.with_anonymous_fallback().into_iter();
-        let suffixes: Vec<_> =
-            readers.flat_map(|reader| reader.key_suffixes(&path, MirrorStep::Name)).collect();
-        let file_of_key = |key: &String| {
-            let rest = key.strip_prefix(prefix)?;
-            suffixes.iter().find_map(|suffix| rest.strip_suffix(suffix)).map(str::to_owned)
-        };
-        reader.keys(prefix).await.iter().filter_map(file_of_key).collect()
-    }
-
-    /// Returns the paths under which a file may be cached, one per revision. The order is `commit`, the default branch, and then the
-    /// revisions that occur in `stored_files` (the locally cached files). The default branch is always included, because its cache entries
-    /// may be on other members.
-    fn candidate_paths(
+    /// Returns the paths under which a file may be cached, one for each of [`NameKeys::revisions`].
+    async fn candidate_paths(
         &self,
         hub_request: &HubRequest,
         commit: Option<&str>,
-        stored_files: &[String],
     ) -> Vec<NodePath> {
         let HubQuery::File(file) = &hub_request.question else { return Vec::new() };
-        let revisions = stored_files.iter().filter_map(|rest| Some(rest.split_once('/')?.0));
-        let other_revisions: BTreeSet<_> = revisions
-            .filter(|revision| Some(*revision) != commit && *revision != HubRequest::MAIN)
-            .collect();
-        let revisions =
-            commit.into_iter().chain([HubRequest::MAIN]).chain(other_revisions).take(MAX_TRIES);
+        let reader = self.reader();
+        let Some(names) = NameKeys::new(reader, &hub_request.repository) else { return Vec::new() };
+        let revisions = names.revisions(&self.mirrors.store, commit).await;
         let files_path = hub_request.repository.files_path();
         revisions
-            .filter_map(|revision| self.reader().locate(&format!("{files_path}{revision}/{file}")))
+            .iter()
+            .filter_map(|revision| reader.locate(&format!("{files_path}{revision}/{file}")))
             .collect()
     }
 

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CACHE_CONTROL};
 use http::{HeaderValue, Response};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_response};
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{
     ArtifactName, HubQuery, HubRequest, Preset, UpstreamLocation, raw_to_resolve_path,
 };
@@ -127,9 +127,11 @@ impl OwnModelVisit<'_> {
                 .insert("x-error-code", HeaderValue::from_static("RevisionNotFound"));
             return Ok(self.respond(not_found));
         };
+        let table = records.table(model).await.ok_or(OriginError::ImportedModel)?;
         if let HubQuery::File(name) = &hub_request.question {
             let name = percent_decode_str(name).decode_utf8_lossy();
-            if let Some(file) = model.files.iter().find(|file| file.name == name) {
+            if let Some(file) = table.files.file(&name).and_then(|row| model.files.get(row.source))
+            {
                 let mut response = self.stored_file(&model.path_of(file)).await?;
                 if hub_request.commit().is_none() {
                     response.head.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
@@ -139,11 +141,7 @@ impl OwnModelVisit<'_> {
         }
         // Check that this route can read the model's files. Routes to the same service share their records, but may not share the files.
         records.version(&model.version).await.ok_or(OriginError::ImportedModel)?;
-        Ok(self.respond(hub_response(
-            model,
-            hub_request,
-            self.reader.client_request.route.xet_threshold(),
-        )))
+        Ok(self.respond(self.reader.answer_from_record(model, &table.files, hub_request)))
     }
 
     /// Serves the cached file at `path`, relative to the mirror's route. Applies the client's range and conditional headers.

@@ -163,17 +163,22 @@ impl<'a> MirrorBucket<'a> {
             }
             let request = self.build_request(parts)?;
             let response = self.proxy.read_document(&request).await;
-            let (response, result) = response.map_err(|error| {
+            let (mut response, result) = response.map_err(|error| {
                 self.record_subrequest(ProxyCacheOutcome::Failed, Some(Reason::OriginError));
                 refusal::from_document_error(&error)
             })?;
             self.record_subrequest(result.served, result.reason);
             if response.status() == StatusCode::OK {
+                response.extensions_mut().insert(result);
                 return Ok((response, target));
             }
             let Some((redirect_target, hub_request)) = self.parse_redirect(response.headers())
             else {
-                return Err(refusal::from_response(response.status(), response.headers()));
+                return Err(refusal::from_response(
+                    response.status(),
+                    response.headers(),
+                    self.has_hub_login(),
+                ));
             };
             match hub_request.question {
                 HubQuery::File(_) => self.check_read_access(&redirect_target)?,
@@ -182,6 +187,10 @@ impl<'a> MirrorBucket<'a> {
             target = redirect_target;
         }
         Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
+    }
+
+    pub(super) fn has_hub_login(&self) -> bool {
+        self.route.settings.credentials.is_some()
     }
 
     pub(super) fn record_subrequest(&self, served: ProxyCacheOutcome, reason: Option<Reason>) {
@@ -210,11 +219,11 @@ impl<'a> MirrorBucket<'a> {
             return None;
         }
         let target = location.path_and_query()?.as_str().strip_prefix(&self.route.settings.path)?;
-        let place = UpstreamLocation {
-            host: None,
-            path: target.split('?').next()?.to_owned(),
-            query: None,
-        };
-        Some((target.to_owned(), HubRequest::of(self.preset, &place)?))
+        Some((target.to_owned(), self.parse_target(target)?))
+    }
+
+    pub(super) fn parse_target(&self, target: &str) -> Option<HubRequest> {
+        let path = target.split('?').next()?.to_owned();
+        HubRequest::of(self.preset, &UpstreamLocation { host: None, path, query: None })
     }
 }

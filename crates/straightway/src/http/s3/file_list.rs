@@ -1,6 +1,8 @@
 //! [`FileListReader`]: reads a commit's file listing from the model hub, skipping pages that the caller does not need.
 use http::Method;
-use straightway_mirrors::{HubRepository, ListedFile, SortedFiles};
+use straightway_mirrors::record::encoded_path;
+use straightway_mirrors::{HubRepository, SortedFiles, TableRow};
+use straightway_proxy::{CacheResult, Reason};
 use straightway_s3::{ErrorCode, S3Error};
 
 use super::bucket::MirrorBucket;
@@ -12,39 +14,62 @@ const MAX_PAGES: usize = 1000;
 /// A paginated reader for a commit's file listing, including files that are not cached.
 pub(super) struct FileListReader<'a> {
     bucket: &'a MirrorBucket<'a>,
-    repository: &'a HubRepository,
-    commit: &'a str,
+    /// The repository, under its present name once a page has been read.
+    pub(super) repository: HubRepository,
+    /// `COMMIT[/FOLDER]`, percent-encoded.
+    tree: String,
+    is_recursive: bool,
+    /// Whether the hub has failed to supply the last page, so that the mirror has answered in its place.
+    pub(super) is_in_outage: bool,
     /// The path and query of the next page, or `None` after the last page.
     next_target: Option<String>,
     page_count: usize,
-    /// The files still to return, if the mirror supplied the whole listing from its local records instead of the hub's pages.
-    recorded_files: Option<SortedFiles>,
+    /// The files still to return, if the mirror supplied the whole listing as a table instead of the hub's pages.
+    table: Option<SortedFiles>,
 }
 
 impl<'a> FileListReader<'a> {
+    /// Creates a reader for the folder with this decoded path, which is empty for the root.
     pub(super) fn new(
         bucket: &'a MirrorBucket<'a>,
-        repository: &'a HubRepository,
-        commit: &'a str,
+        repository: HubRepository,
+        commit: &str,
+        folder: &str,
+        is_recursive: bool,
     ) -> Self {
+        let tree = if folder.is_empty() {
+            commit.to_owned()
+        } else {
+            format!("{commit}/{}", encoded_path(folder))
+        };
+        let target =
+            format!("{}/tree/{tree}?recursive={is_recursive}&expand=false", repository.api_path());
         Self {
             bucket,
             repository,
-            commit,
-            next_target: Some(repository.list_path(commit)),
+            tree,
+            is_recursive,
+            is_in_outage: false,
+            next_target: Some(target),
             page_count: 0,
-            recorded_files: None,
+            table: None,
         }
     }
 
-    /// Returns the next page of files, or `None` at the end. The caller must drop the files before its next `await`.
+    /// Whether the rest of the list takes further requests.
+    pub(super) fn has_further_pages(&self) -> bool {
+        self.next_target.is_some()
+    }
+
+    /// Returns the next page of files, or `None` at the end. A list that is not recursive also has subfolders, whose paths end with a
+    /// slash. A table has all files of the commit instead.
     ///
     /// If an earlier listing recorded a page's lowest and highest path, the page is fetched only if `wants_range(lowest, highest)` is true.
     /// The first page is always fetched, to confirm that the mirror still serves the commit.
     pub(super) async fn next_page(
         &mut self,
         wants_range: impl Fn(&str, &str) -> bool,
-    ) -> Result<Option<Vec<ListedFile>>, S3Error> {
+    ) -> Result<Option<Vec<TableRow>>, S3Error> {
         while let Some(target) = self.next_target.take() {
             self.page_count += 1;
             if self.page_count == 1 {
@@ -72,19 +97,32 @@ impl<'a> FileListReader<'a> {
             return Ok(Some(files));
         }
         Ok(self
-            .recorded_files
+            .table
             .as_mut()
             .and_then(|files| files.next_batch(wants_range))
-            .map(<[_]>::to_vec))
+            .map(|rows| rows.iter().filter(|row| !row.is_folder).cloned().collect()))
     }
 
-    async fn read(&mut self, target: String) -> Result<Vec<ListedFile>, S3Error> {
-        let (mut page, _) = self.bucket.fetch(Method::GET, target).await?;
-        self.recorded_files = page.extensions_mut().remove();
-        if self.recorded_files.is_some() {
+    async fn read(&mut self, target: String) -> Result<Vec<TableRow>, S3Error> {
+        let (mut page, target) = self.bucket.fetch(Method::GET, target).await?;
+        if let Some(request) = self.bucket.parse_target(&target) {
+            self.repository = request.repository;
+        }
+        self.is_in_outage = page
+            .extensions()
+            .get::<CacheResult>()
+            .is_some_and(|result| result.reason == Some(Reason::OriginError));
+        self.table = page.extensions_mut().remove();
+        if self.table.is_some() {
             return Ok(Vec::new());
         }
-        self.next_target = self.repository.next_page(self.commit, page.headers());
-        ListedFile::parse_page(page.body()).map_err(|error| unavailable(error.to_string()))
+        self.next_target = self.repository.next_page(&self.tree, page.headers());
+        let mut rows =
+            TableRow::parse_page(page.body(), 0).map_err(|error| unavailable(error.to_string()))?;
+        rows.retain(|row| !(row.is_folder && self.is_recursive));
+        for row in rows.iter_mut().filter(|row| row.is_folder) {
+            row.file.path.push('/');
+        }
+        Ok(rows)
     }
 }

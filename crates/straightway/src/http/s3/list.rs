@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use http::Method;
 use straightway_artifacts::inventory::Artifact;
-use straightway_mirrors::{ArtifactName, ListedFile};
+use straightway_mirrors::ArtifactName;
 use straightway_s3::{
-    ErrorCode, FileInfo, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope,
-    S3Error, object_etag,
+    ErrorCode, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope, S3Error,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::bucket::MirrorBucket;
 use super::model::PinnedModel;
+use super::model_list::ModelLister;
 use super::refusal;
 use crate::served::ProxyCacheOutcome;
 
@@ -88,9 +88,10 @@ async fn page_from_folders(
 ) -> Result<Page, S3Error> {
     let mut pager = Pager::new(request, folders);
     while let Some(folder) = pager.next_folder() {
-        match add_files(bucket, &folder, &mut pager).await {
+        let is_requested = requested_model == Some(&folder);
+        match add_files(bucket, &folder, &mut pager, is_requested).await {
             Err(S3Error { code: ErrorCode::AccessDenied | ErrorCode::NoSuchKey, .. })
-                if requested_model != Some(&folder) => {}
+                if !is_requested => {}
             result => result?,
         }
     }
@@ -103,32 +104,16 @@ async fn add_files(
     bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,
     pager: &mut Pager<'_>,
+    is_requested: bool,
 ) -> Result<(), S3Error> {
     let model = match PinnedModel::open(bucket, folder, None).await {
         Err(error) if error.code == ErrorCode::NoSuchKey => return Ok(()),
         result => result?,
     };
-    let has_private_paths = bucket.exchange.node().tokens.has_private_paths();
-    let modified_seconds = i64::from(model.commit.date_seconds);
-    let mut list = model.files();
-    loop {
-        let files =
-            match list.next_page(|lowest, highest| pager.wants(folder, lowest, highest)).await {
-                Ok(Some(files)) => files,
-                Ok(None) => return model.renew_pin().await,
-                Err(error) if error.code == ErrorCode::NoSuchKey && !model.is_branch_or_tag() => {
-                    return Ok(());
-                }
-                Err(error) => return Err(model.add_commit_context(error)),
-            };
-        for ListedFile { path, len, digest } in files {
-            if pager.wants(folder, &path, &path)
-                && (!has_private_paths || bucket.check_read_access(&folder.hub_path(&path)).is_ok())
-            {
-                let etag = digest.map(|digest| object_etag(&digest.hex())).unwrap_or_default();
-                pager.add_file(folder, &path, FileInfo { size_bytes: len, etag, modified_seconds });
-            }
-        }
+    match Box::pin(ModelLister::add_files(bucket, &model, folder, pager, is_requested)).await {
+        Ok(()) => model.renew_pin().await,
+        Err(error) if error.code == ErrorCode::NoSuchKey && !model.is_branch_or_tag() => Ok(()),
+        Err(error) => Err(model.add_commit_context(error)),
     }
 }
 

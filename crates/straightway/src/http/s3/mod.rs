@@ -7,6 +7,7 @@ mod file_list;
 mod list;
 mod login;
 mod model;
+mod model_list;
 mod read;
 mod refusal;
 

@@ -1,14 +1,20 @@
 //! [`PinnedModel`]: resolves a model folder to a fixed commit for one S3 client.
+use std::time::Duration;
+
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{HubRepository, HubRequest};
+use straightway_proxy::clock::now_ms;
 use straightway_proxy::{Commit, CommitPinKey, CommitPins};
 use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error, object_etag};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::bucket::MirrorBucket;
 use super::file_list::FileListReader;
 use super::refusal::{self, unavailable};
+
+/// The longest wait for the date of a new version to pass. A date that lies further ahead comes from a wrong clock.
+const MAX_DATE_WAIT: Duration = Duration::from_secs(3);
 
 /// A model resolved to one fixed commit for one S3 client. The client has already passed the node's permission check.
 pub(super) struct PinnedModel<'a> {
@@ -41,7 +47,8 @@ impl<'a> PinnedModel<'a> {
             None => bucket.check_folder(folder)?,
         }
         let repository = HubRepository::from_name(folder.repository());
-        if let Some(commit) = Commit::from_id(folder.revision()) {
+        if let Some(mut commit) = Commit::from_id(folder.revision()) {
+            apply_site_date(bucket, folder, None, &mut commit).await;
             return Ok(Self { bucket, repository, commit, pin: None });
         }
         let model = folder.repository().to_ascii_lowercase();
@@ -54,7 +61,13 @@ impl<'a> PinnedModel<'a> {
         let commit = if let Some(commit) = pinned_commit {
             commit
         } else {
-            let latest_commit = newest_commit(bucket, folder, file).await?;
+            let tag = Some(folder.revision());
+            let mut latest_commit = newest_commit(bucket, folder, file).await?;
+            // A version that arrives during the wait has the same date, so no client may get the earlier one.
+            if apply_site_date(bucket, folder, tag, &mut latest_commit).await {
+                latest_commit = newest_commit(bucket, folder, file).await?;
+                apply_site_date(bucket, folder, tag, &mut latest_commit).await;
+            }
             pins.propose(&pin_name, &latest_commit).await.map_err(refusal::from_pin_error)?
         };
         Ok(Self { bucket, repository, commit, pin: Some(pin_name) })
@@ -114,7 +127,7 @@ impl<'a> PinnedModel<'a> {
     }
 
     pub(super) fn files(&self) -> FileListReader<'_> {
-        FileListReader::new(self.bucket, &self.repository, &self.commit.id)
+        FileListReader::new(self.bucket, self.repository.clone(), &self.commit.id, "", true)
     }
 
     async fn listed_len(&self, path: &str) -> Result<Option<u64>, S3Error> {
@@ -122,7 +135,7 @@ impl<'a> PinnedModel<'a> {
         while let Some(files) =
             list.next_page(|lowest, highest| (lowest..=highest).contains(&path)).await?
         {
-            if let Some(file) = files.iter().find(|file| file.path == path) {
+            if let Some(file) = files.iter().map(|row| &row.file).find(|file| file.path == path) {
                 return Ok(Some(file.len));
             }
         }
@@ -151,6 +164,30 @@ impl<'a> PinnedModel<'a> {
 /// Derives the S3 `ETag` from the hub's response headers. A `W/` prefix is ignored, because the hub's `ETag` is always a digest.
 pub(super) fn etag_in(headers: &HeaderMap) -> Option<String> {
     Some(object_etag(headers.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
+}
+
+/// Advances the commit's date to the time at which it became current at this site. Returns whether it had to wait for that date.
+///
+/// `sync` compares the date with the time of its last download, so it is rounded up. It must also have passed, or s5cmd skips the files.
+async fn apply_site_date(
+    bucket: &MirrorBucket<'_>,
+    folder: &ModelFolder,
+    tag: Option<&str>,
+    commit: &mut Commit,
+) -> bool {
+    let artifacts = &bucket.exchange.node().artifacts;
+    let since_ms = artifacts.current_since_ms(&bucket.route, folder.repository(), &commit.id, tag);
+    let Some(Ok(seconds)) = since_ms.map(|ms| u32::try_from(ms / 1000 + 1)) else { return false };
+    let wait = Duration::from_secs(seconds.into()).saturating_sub(Duration::from_millis(now_ms()));
+    if wait > MAX_DATE_WAIT {
+        return false;
+    }
+    commit.date_seconds = commit.date_seconds.max(seconds);
+    if wait.is_zero() {
+        return false;
+    }
+    sleep(wait).await;
+    true
 }
 
 /// Resolves the folder's branch or tag to its current commit.

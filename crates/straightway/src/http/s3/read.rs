@@ -128,7 +128,7 @@ async fn fetch_range(
     ));
     let (mut head, body) = response_future.await.map_err(refusal::from_problem)?.into_parts();
     if !head.status.is_success() {
-        return Err(refusal::from_response(head.status, &head.headers));
+        return Err(refusal::from_response(head.status, &head.headers, bucket.has_hub_login()));
     }
     // Verify the range and the `ETag`, because clients write the bytes at the requested offset without checking them.
     let expected_range = is_partial.then(|| content_range(range, file.len));

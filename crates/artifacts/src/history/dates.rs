@@ -1,0 +1,40 @@
+//! When a version became current at this site, for the dates of its files in a bucket.
+use straightway_ledger::{HistoryAction, HistoryEntry, HistoryItem, MirrorId, RepositoryId};
+use straightway_mirrors::record::RecordReason;
+use straightway_proxy::Route;
+
+use crate::service::Artifacts;
+
+impl Artifacts {
+    /// Returns when `version` was first imported, or when a command last moved `tag` if that was later, in Unix milliseconds. All members
+    /// agree on it. The tag's own time would not do, because importing the same version again renews that.
+    pub fn current_since_ms(
+        &self,
+        route: &Route,
+        repository: &str,
+        version: &str,
+        tag: Option<&str>,
+    ) -> Option<u64> {
+        let mirror = MirrorId::new(route.preset()?.about().name, &route.root()?);
+        let repository = RepositoryId::new(mirror, &repository.to_ascii_lowercase());
+        let ledger = self.ledger.read();
+        let item = ledger.item(&repository.version(version))?;
+        let import = item.arrival().filter(|_| item.reason() == RecordReason::Imported);
+        let imported_ms = import.map(|import| import.time_ms);
+        let Some(tag) = tag else { return imported_ms };
+        let name = repository.to_string();
+        let moves =
+            ledger.history().entries().into_iter().filter(|entry| moves_tag(entry, &name, tag));
+        moves.map(|entry| entry.time_ms).max().max(imported_ms)
+    }
+}
+
+/// Removing a tag's version counts as a move, because the history has no move for a tag that is set again afterwards.
+fn moves_tag(entry: &HistoryEntry, repository: &str, tag: &str) -> bool {
+    let has_tag = |item: &HistoryItem| {
+        item.name.split_once('@').is_some_and(|(name, _)| name.eq_ignore_ascii_case(repository))
+            && item.tags.iter().any(|name| **name == *tag)
+    };
+    matches!(entry.action, HistoryAction::Moved | HistoryAction::Removed | HistoryAction::Purged)
+        && entry.items.iter().any(has_tag)
+}
