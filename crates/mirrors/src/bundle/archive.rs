@@ -8,6 +8,7 @@ use tar::{EntryType, Header, PaxExtensions};
 
 use super::blob::{algorithm_name, is_blob_digest};
 use super::error::BundleError;
+use super::limits::MAX_HEADERS;
 
 const BLOCK_BYTES: usize = 512;
 /// Maximum length of a path that fits into a header.
@@ -16,8 +17,6 @@ const MAX_SHORT_PATH_BYTES: usize = 100;
 pub const END_OF_ARCHIVE: &[u8] = &[0; 2 * BLOCK_BYTES];
 /// The content of `oci-layout`.
 pub(super) const OCI_LAYOUT_JSON: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
-/// Maximum number of headers per archive.
-const MAX_HEADERS: usize = 250_000;
 /// Maximum length of a pax header or long name.
 const MAX_EXTENSION_BYTES: usize = 16 * 1024;
 /// Maximum size of a tar entry in bytes. The limit ensures that sums of entry sizes cannot overflow.
@@ -115,7 +114,7 @@ impl EntryReader {
         }
         self.header_count += 1;
         if self.header_count > MAX_HEADERS {
-            return Err(BundleError::Limit("more than 250,000 entries"));
+            return Err(BundleError::Limit(MAX_HEADERS as u64, "entries"));
         }
         let declared_len =
             header.entry_size().map_err(|_| BundleError::Archive("a size is no number"))?;

@@ -46,9 +46,9 @@ pub enum BundleError {
     /// The bundle uses a media type or layout version that this release does not know.
     #[error("the bundle has {0:?}, which this version does not know; upgrade the program")]
     Unknown(String),
-    /// The bundle as a whole exceeds a size or count limit.
-    #[error("the bundle has {0}; export fewer artifacts at a time")]
-    Limit(&'static str),
+    /// The bundle as a whole exceeds a size or count limit. Contains the limit and its unit.
+    #[error("the bundle has more than {0} {1}; put fewer artifacts or files into one bundle")]
+    Limit(u64, &'static str),
     /// A single artifact exceeds a limit, such as the maximum number of tags.
     #[error("{0} has {1}, which no bundle may have; leave it out of the export")]
     Oversized(String, &'static str),

@@ -13,16 +13,12 @@ use super::descriptor::{annotation, blob_of, name_of, new_image_record};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList, ReusedBlob};
 use super::error::{BundleError, truncate_for_message};
 use super::images::attach_referrers;
+use super::limits::{
+    MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
+};
 use crate::digest::Algorithm;
 use crate::record::image::OCI_INDEX;
 use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Referrer};
-
-/// Maximum length of an index, manifest or configuration.
-pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
-/// Maximum total size in bytes of a bundle's index, manifests and configurations. It allows 50,000 npm package versions at 10 KiB each.
-const MAX_TOTAL_BYTES: u64 = 512 << 20;
-/// Maximum total number of files, folders and tags in a bundle's artifacts. A shared manifest counts once for each reference to it.
-const MAX_FILES: usize = 200_000;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
@@ -63,7 +59,9 @@ pub struct BundleContents {
     pub reused: Vec<ReusedBlob>,
     /// The manifests and configurations with their hex digests. Each document comes after a document that refers to it.
     pub documents: Vec<(String, Vec<u8>)>,
-    index: Vec<u8>,
+    pub(super) index: Vec<u8>,
+    /// How much of [`MAX_BUNDLE_FILES`] the artifacts take.
+    pub(super) file_count: usize,
 }
 
 /// The manifests and blobs that an OCI manifest or index refers to.
@@ -263,9 +261,7 @@ impl LayoutReader {
     }
 
     fn mark_wanted(&mut self, blob: &BundleBlob, is_manifest: bool) -> Result<(), BundleError> {
-        if blob.len > MAX_DOCUMENT_BYTES {
-            return Err(BundleError::Limit("a manifest or configuration of more than 16 MiB"));
-        }
+        check_document_len(blob.len)?;
         if !self.documents_by_digest.contains_key(&blob.hex) {
             self.pending_documents.entry(blob.hex.clone()).or_insert((blob.len, is_manifest));
         }
@@ -281,7 +277,7 @@ impl LayoutReader {
         }
         self.total_bytes += len;
         if self.total_bytes > MAX_TOTAL_BYTES {
-            return Err(BundleError::Limit("more than 512 MiB of manifests and configurations"));
+            return Err(TOO_MANY_BYTES);
         }
         if !has_digest(&bytes, hex) {
             return Err(BundleError::WrongDigest(format!("the blob {}", digest_text(hex))));
@@ -301,7 +297,7 @@ impl LayoutReader {
     /// Validates the collected documents and builds the [`BundleContents`]. Call this after the last document has been added.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let mut artifacts = Vec::new();
-        let mut budget = MAX_FILES;
+        let mut budget = MAX_BUNDLE_FILES;
         let mut unnamed_signatures = BTreeMap::<_, Vec<_>>::new();
         for root in &self.roots {
             let blob = blob_of(root)?;
@@ -353,6 +349,7 @@ impl LayoutReader {
             reused: reused_blobs,
             documents: self.documents,
             index: self.index,
+            file_count: MAX_BUNDLE_FILES - budget,
         })
     }
 
@@ -435,12 +432,10 @@ impl LayoutReader {
         let document_name = format!("the blob {}", config.digest_text());
         // Charge at least one file per 256 bytes of configuration, because the configuration is parsed again for every manifest that refers
         // to it.
-        charge_files(budget, layers.len().max(bytes.len() / 256))?;
+        let charged = layers.len().max(bytes.len() / 256);
+        charge_files(budget, charged)?;
         let mut artifact: ArtifactRecord = parse(&document_name, bytes)?;
-        charge_files(
-            budget,
-            artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len(),
-        )?;
+        charge_files(budget, artifact.files.len().saturating_sub(charged) + artifact.tags.len())?;
         if artifact.kind.shape() == ArtifactShape::Image {
             return Err(BundleError::malformed(
                 &document_name,
@@ -533,9 +528,7 @@ impl LayoutReader {
 }
 
 fn charge_files(budget: &mut usize, file_count: usize) -> Result<(), BundleError> {
-    *budget = budget
-        .checked_sub(file_count)
-        .ok_or(BundleError::Limit("more than 200,000 files and folders"))?;
+    *budget = budget.checked_sub(file_count).ok_or(TOO_MANY_FILES)?;
     Ok(())
 }
 

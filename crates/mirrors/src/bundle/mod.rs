@@ -12,6 +12,7 @@ mod earlier;
 mod error;
 mod images;
 mod layout;
+mod limits;
 mod reader;
 mod writer;
 
@@ -19,6 +20,7 @@ pub use archive::{END_OF_ARCHIVE, EntryName, EntryReader, EntryStep, first_block
 pub use blob::BundleBlob;
 pub use earlier::{EarlierFile, ReusedBlob};
 pub use error::BundleError;
-pub use layout::{BundleContents, ImageParts, ImportMode, MAX_DOCUMENT_BYTES, check_marker};
+pub use layout::{BundleContents, ImageParts, ImportMode, check_marker};
+pub use limits::{MAX_BUNDLE_FILES, MAX_DOCUMENT_BYTES, MAX_VERSION_FILES, check_document_len};
 pub use reader::{BundleReader, BundleStep};
-pub use writer::{AbsentBlobs, LayoutWriter};
+pub use writer::{AbsentBlobs, LayoutPart, LayoutWriter};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use super::archive::{EntryName, EntryReader, EntryStep};
 use super::blob::BundleBlob;
 use super::error::BundleError;
-use super::layout::{BundleContents, ImportMode, LayoutReader, MAX_DOCUMENT_BYTES, check_marker};
+use super::layout::{BundleContents, ImportMode, LayoutReader, check_marker};
+use super::limits::check_document_len;
 
 const OUT_OF_ORDER: &str = "is there twice, belongs to no artifact, or is out of order; `straightway import FILE` takes any order";
 
@@ -46,7 +47,7 @@ impl BundleReader {
         Self { mode, entry_reader, phase: ReadPhase::Marker, next_document: None, contents: None }
     }
 
-    /// The number of bytes that [`Self::feed`] takes next. At most [`MAX_DOCUMENT_BYTES`].
+    /// The number of bytes that [`Self::feed`] takes next. At most [`MAX_DOCUMENT_BYTES`](super::MAX_DOCUMENT_BYTES).
     pub fn wanted(&self) -> usize {
         self.next_document.as_ref().map_or_else(|| self.entry_reader.wanted(), |(_, len)| *len)
     }
@@ -107,10 +108,7 @@ impl BundleReader {
             }
             _ => return Err(out_of_order_error()),
         }
-        let len = usize::try_from(len).ok().filter(|_| len <= MAX_DOCUMENT_BYTES);
-        let len =
-            len.ok_or_else(|| BundleError::entry(&name.to_string(), "is longer than 16 MiB"))?;
-        self.next_document = Some((name, len));
+        self.next_document = Some((name, check_document_len(len)?));
         Ok(BundleStep::More)
     }
 

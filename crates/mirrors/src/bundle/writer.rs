@@ -14,8 +14,10 @@ use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
 use super::images::full_name;
 use super::layout::{
-    ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES,
-    OMITTED_ANNOTATION, OWN_MODEL_TYPE,
+    ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, ImportMode, OMITTED_ANNOTATION, OWN_MODEL_TYPE,
+};
+use super::limits::{
+    MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
 use crate::hub::HubRequest;
 use crate::record::ArtifactRecord;
@@ -31,6 +33,19 @@ pub struct LayoutWriter {
     /// The entries of the bundle's `index.json`, sorted by artifact name, then by mirror and package index.
     roots: BTreeMap<String, Descriptor>,
     documents: BTreeMap<String, Vec<u8>>,
+    /// How much of the limits the appended parts take.
+    file_count: usize,
+    total_bytes: u64,
+}
+
+/// Artifacts that would make a valid bundle by themselves.
+#[derive(Debug, Default)]
+pub struct LayoutPart {
+    layout: LayoutWriter,
+    file_count: usize,
+    index_bytes: u64,
+    /// The content blobs of the artifacts.
+    pub blobs: Vec<BundleBlob>,
 }
 
 /// The digests of the blobs that an image refers to but the bundle does not contain.
@@ -107,6 +122,42 @@ impl LayoutWriter {
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }
 
+    /// Validates the artifacts by themselves, so that a bad one can be named and left out of a larger bundle.
+    pub fn into_part(mut self) -> Result<LayoutPart, BundleError> {
+        if self.roots.is_empty() {
+            return Ok(LayoutPart::default());
+        }
+        let contents = self.take_contents()?;
+        self.documents.extend(contents.documents);
+        Ok(LayoutPart {
+            layout: self,
+            file_count: contents.file_count,
+            index_bytes: contents.index.len() as u64,
+            blobs: contents.blobs,
+        })
+    }
+
+    /// Adds the artifacts of `part`. Changes nothing if the bundle has no room for them.
+    pub fn append(&mut self, part: LayoutPart) -> Result<(), BundleError> {
+        let is_repeated = part.layout.roots.keys().all(|name| self.roots.contains_key(name));
+        let file_count = self.file_count + if is_repeated { 0 } else { part.file_count };
+        if file_count > MAX_BUNDLE_FILES {
+            return Err(TOO_MANY_FILES);
+        }
+        let new_documents =
+            part.layout.documents.iter().filter(|(hex, _)| !self.documents.contains_key(*hex));
+        let new_bytes: u64 = new_documents.map(|(_, bytes)| bytes.len() as u64).sum();
+        let total_bytes = self.total_bytes + part.index_bytes + new_bytes;
+        if total_bytes > MAX_TOTAL_BYTES {
+            return Err(TOO_MANY_BYTES);
+        }
+        self.file_count = file_count;
+        self.total_bytes = total_bytes;
+        self.roots.extend(part.layout.roots);
+        self.documents.extend(part.layout.documents);
+        Ok(())
+    }
+
     /// Builds the bundle's metadata. The result is validated with the import parser, so that an export never writes a bundle that an import
     /// would reject.
     pub fn finish(mut self) -> Result<BundleContents, BundleError> {
@@ -143,9 +194,7 @@ impl LayoutWriter {
         index.set_media_type(Some(MediaType::ImageIndex));
         index.set_manifests(self.roots.values().cloned().collect());
         let index = to_sorted_json(&index)?;
-        if index.len() as u64 > MAX_DOCUMENT_BYTES {
-            return Err(BundleError::Limit("an index of more than 16 MiB"));
-        }
+        check_document_len(index.len() as u64)?;
         BundleContents::read(index, ImportMode::Artifacts, |blob| {
             Ok(self.documents.remove(&blob.hex))
         })

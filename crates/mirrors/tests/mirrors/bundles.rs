@@ -139,7 +139,7 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
         (header("index.json", Symlink, 0), "is a link"),
         (header("0a/layer.tar", Symlink, 0), "oci-archive"),
         (header("index.json", Link, 0), "is a link"),
-        (header("index.json", Regular, 1 << 40), "longer than 16 MiB"),
+        (header("index.json", Regular, 1 << 40), "more than 128 MiB"),
         (header("name", GNULongName, 1 << 40), "too long"),
         (start.clone(), "twice"),
         (vec![1; 512], "checksum"),
@@ -147,7 +147,7 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
         (with_index(&"[".repeat(1000)), "malformed"),
         (index("sha256:../../x", 1), "not valid"),
         (index(&sha256, -1), "size"),
-        (index(&sha256, 1 << 30), "more than 16 MiB"),
+        (index(&sha256, 1 << 30), "more than 128 MiB"),
         ([index(&sha256, 2), entry(&EntryName::Blob("a".repeat(64)), b"{}")].concat(), "digest"),
     ] {
         let error = read(&[&start[..], &rest].concat()).unwrap_err().to_string();
@@ -155,7 +155,7 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
     }
     let folder = header("a/", Directory, 0);
     let mut reader = EntryReader::default();
-    assert!((0..=250_000).any(|_| reader.feed(&folder).is_err()));
+    assert!((0..=1_250_000).any(|_| reader.feed(&folder).is_err()));
 }
 
 #[test]
@@ -420,7 +420,7 @@ fn short_bundles_that_would_take_much_memory_are_refused() {
         layout.finish()
     };
     packages(2, "x".repeat(255 << 10).into()).unwrap();
-    let deep = (0..200).map(|number| (format!("{number}/{}f", "a/".repeat(500)), Vec::new()));
+    let deep = (0..900).map(|number| (format!("{number}/{}f", "a/".repeat(500)), Vec::new()));
     for (refused, reason) in [
         (packages(1, "x".repeat(256 << 10).into()), "256 KiB"),
         (contents(model(&deep.collect())), "folders"),

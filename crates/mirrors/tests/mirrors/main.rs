@@ -1,6 +1,7 @@
 //! The presets, digests and documents, through the crate's interface.
 #![allow(clippy::unwrap_used, reason = "a helper that fails is a failed test")]
 
+mod bundle_limits;
 mod bundles;
 mod digests;
 mod entries;

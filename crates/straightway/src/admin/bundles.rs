@@ -17,7 +17,7 @@ use straightway_artifacts::bundle::ImportReport;
 use straightway_artifacts::commands::{ExportRequest, ImportRequest, PreparedExport};
 use straightway_artifacts::keep::messages::KeepSummary;
 use straightway_artifacts::warm::KeepDuration;
-use straightway_mirrors::bundle::{BundleError, ImportMode};
+use straightway_mirrors::bundle::{BundleError, ImportMode, MAX_VERSION_FILES};
 use straightway_mirrors::record::encoded_path;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
@@ -51,7 +51,7 @@ static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// Maximum size in bytes of an export request. It is large because an incremental export may list every file that earlier bundles already
 /// contain.
-const MAX_REQUEST_BYTES: usize = 96 << 20;
+const MAX_REQUEST_BYTES: usize = 2048 * MAX_VERSION_FILES;
 /// Maximum number of artifact versions listed in a message to the user.
 const MAX_LISTED_VERSIONS: usize = 50;
 /// Maximum number of warning headers in an export response. Clients accept at most 100 headers, and the response also needs one for each

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use straightway_mirrors::bundle::{
     BundleContents, BundleError, BundleReader, EntryName, EntryReader, EntryStep, ImportMode,
-    MAX_DOCUMENT_BYTES, check_marker, first_block,
+    MAX_DOCUMENT_BYTES, check_document_len, check_marker, first_block,
 };
 
 use super::source::{BundleSource, SourceError, check_blobs, read_error_for, read_up_to};
@@ -98,8 +98,8 @@ fn scan(
             EntryStep::End => return Ok(locations),
         };
         is_docker_archive |= matches!(&name, EntryName::Other(path) if path.trim_start_matches("./") == "manifest.json");
-        if matches!(name, EntryName::Marker | EntryName::Index) && len > MAX_DOCUMENT_BYTES {
-            return Err(BundleError::entry(&name.to_string(), "is longer than 16 MiB").into());
+        if matches!(name, EntryName::Marker | EntryName::Index) {
+            check_document_len(len)?;
         }
         if !matches!(name, EntryName::Other(_))
             && locations.insert(name.clone(), (offset, len)).is_some()

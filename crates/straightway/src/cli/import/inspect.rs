@@ -5,7 +5,6 @@ use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use serde::de::IgnoredAny;
-use straightway_mirrors::bundle::MAX_DOCUMENT_BYTES;
 
 use super::source::{SourceError, read_up_to};
 use super::weights::{BYTE_ORDER_MARK, StatedLength, read_shard_paths, stated_length};
@@ -13,6 +12,8 @@ use super::weights::{BYTE_ORDER_MARK, StatedLength, read_shard_paths, stated_len
 /// The first bytes of a Git LFS pointer file. Cloning without Git LFS leaves such pointers in place of the large files.
 const LFS_POINTER_START: &[u8] = b"version https://git-lfs.github.com/spec/";
 const MAX_POINTER_BYTES: u64 = 1024;
+/// Maximum length of a JSON configuration that is checked.
+const MAX_CONFIG_BYTES: u64 = 16 << 20;
 /// The magic bytes at the start of a zip archive, which is the format of a PyTorch checkpoint.
 const ZIP_START: &[u8] = b"PK\x03\x04";
 /// The signature of the record that ends a zip archive.
@@ -155,7 +156,7 @@ impl Inspection<'_> {
     fn describes_model(&self, name: &str) -> bool {
         match base_name(name) {
             "adapter_config.json" => true,
-            "config.json" => self.read_start(name, MAX_DOCUMENT_BYTES).is_ok_and(|bytes| {
+            "config.json" => self.read_start(name, MAX_CONFIG_BYTES).is_ok_and(|bytes| {
                 let text = String::from_utf8_lossy(&bytes);
                 text.contains("\"model_type\"") || text.contains("\"architectures\"")
             }),
@@ -312,7 +313,7 @@ fn check_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>
         {
             truncated("is a zip archive without its end")
         }
-        "json" if is_configuration(name) && len <= MAX_DOCUMENT_BYTES => {
+        "json" if is_configuration(name) && len <= MAX_CONFIG_BYTES => {
             // Report only truncated JSON. Other parse errors do not imply damage, because Python writes and accepts non-standard values
             // such as `NaN`.
             let parsed = serde_json::from_reader::<_, IgnoredAny>(BufReader::new(text.chain(file)));

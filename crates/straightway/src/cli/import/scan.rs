@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use straightway_mirrors::bundle::{LayoutWriter, MAX_DOCUMENT_BYTES};
+use straightway_mirrors::bundle::{LayoutWriter, MAX_BUNDLE_FILES, MAX_DOCUMENT_BYTES};
 use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is_safe_path};
 use straightway_mirrors::{Algorithm, Digest, Hasher};
 
@@ -13,8 +13,6 @@ use super::source::{BundleSource, READ_BYTES, SourceError, read_error_for, read_
 use crate::cli::output::{TransferBar, escape_controls};
 use crate::client::Progress as _;
 
-/// Maximum number of files and folders to scan. A bundle cannot hold more.
-const MAX_ENTRIES: usize = 200_000;
 /// Maximum length of a percent-encoded file name. The name becomes part of a cache key, which is limited to 2 KiB.
 const MAX_ENCODED_BYTES: usize = 1536;
 
@@ -91,7 +89,7 @@ impl FolderScan {
         while let Some((folder, prefix)) = pending_folders.pop() {
             for path in self.readable_children(&folder) {
                 self.entry_count += 1;
-                if self.entry_count > MAX_ENTRIES {
+                if self.entry_count > MAX_BUNDLE_FILES {
                     return Err(SourceError::TooManyFiles(root.to_owned()));
                 }
                 let name = format!("{prefix}{}", name_of(&path));
@@ -212,13 +210,13 @@ impl FolderScan {
     }
 }
 
-/// Lists the entries of `folder`. Stops at [`MAX_ENTRIES`] + 1, so that the caller can detect that there are too many. Returns an empty
+/// Lists the entries of `folder`. Stops at [`MAX_BUNDLE_FILES`] + 1, so that the caller can detect that there are too many. Returns an empty
 /// list if `folder` is not a folder.
 pub(super) fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
     if !folder.is_dir() {
         return Ok(Vec::new());
     }
-    fs::read_dir(folder)?.take(MAX_ENTRIES + 1).map(|entry| Ok(entry?.path())).collect()
+    fs::read_dir(folder)?.take(MAX_BUNDLE_FILES + 1).map(|entry| Ok(entry?.path())).collect()
 }
 
 /// The last component of a path. Empty if it is not UTF-8.
