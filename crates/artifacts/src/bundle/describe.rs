@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
 use straightway_mirrors::bundle::{
-    AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutWriter, MAX_DOCUMENT_BYTES,
+    AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutPart, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
 use straightway_mirrors::record::{
     ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, StoredPage, choose_pages,
@@ -30,8 +30,10 @@ pub(crate) struct ArtifactReader {
     operator: BundleOperator,
     holders: HolderClient,
     /// The mirror and stored file from which to read each blob of the bundle, keyed by the blob's hex digest.
-    pub(super) blobs: BTreeMap<String, (Arc<TransferMirror>, SourceFile)>,
+    pub(super) blobs: BlobSources,
 }
+
+pub(super) type BlobSources = BTreeMap<String, (Arc<TransferMirror>, SourceFile)>;
 
 /// Identifies a stored file to read from a mirror's cache.
 pub(super) struct SourceFile {
@@ -72,12 +74,12 @@ impl ArtifactReader {
         }
     }
 
-    /// Adds a version to a bundle.
-    pub(super) async fn add_to(
+    /// Builds the part of a bundle that describes a version.
+    pub(super) async fn build_part(
         &mut self,
-        layout: &mut LayoutWriter,
         artifact: &Artifact,
-    ) -> Result<(), TransferError> {
+    ) -> Result<LayoutPart, TransferError> {
+        let mut layout = LayoutWriter::default();
         let (site, mut record) = self.begin_record(artifact)?;
         record.tags.extend(artifact.fallback_for.iter().cloned());
         record.locks.clone_from(&artifact.locks);
@@ -86,13 +88,20 @@ impl ArtifactReader {
             ArtifactShape::Model | ArtifactShape::Package => {
                 self.build_file_records(&site, record, artifact, true).await?
             }
-            ArtifactShape::Image => return self.add_image(&site, &record, artifact, layout).await,
+            ArtifactShape::Image => {
+                self.add_image(&site, &record, artifact, &mut layout).await?;
+                Vec::new()
+            }
         };
-        for mut record in records {
-            record.mirror.take_if(|path| path == artifact.name.kind.about().path);
-            layout.add_artifact(record)?;
-        }
-        Ok(())
+        let usual_path = artifact.name.kind.about().path;
+        let encode = move || {
+            for mut record in records {
+                record.mirror.take_if(|path| path == usual_path);
+                layout.add_artifact(record)?;
+            }
+            layout.into_part()
+        };
+        Ok(spawn_blocking(encode).await.map_err(|_| TransferError::Interrupted)??)
     }
 
     /// Reads a stored file into memory. Fails if the file is unreadable or longer than `max_bytes`.

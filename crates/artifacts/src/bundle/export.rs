@@ -1,20 +1,18 @@
 //! Builds a bundle from stored artifacts, regardless of whose credentials fetched them.
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
 use straightway_mirrors::bundle::{
-    BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
+    BundleBlob, BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
 };
 use straightway_mirrors::record::ArtifactRecord;
-use straightway_proxy::Proxy;
-use straightway_proxy::transfer::{BodyHasher, BundleOperator, TransferError};
+use straightway_proxy::transfer::{BodyHasher, TransferError};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-use super::describe::{ArtifactReader, unreadable_error};
+use super::describe::{ArtifactReader, BlobSources, unreadable_error};
 use crate::inventory::Artifact;
 
 /// A bundle that is ready to be written.
@@ -23,23 +21,59 @@ pub struct BundleExport {
     reader: ArtifactReader,
 }
 
-/// Prepares a bundle: reads the metadata of `artifacts`, and hashes the files whose origin provides no SHA-256. The bundle omits the
-/// contents of the files in `earlier_files`.
-pub(crate) async fn prepare(
-    proxy: &Arc<Proxy>,
-    operator: &BundleOperator,
-    artifacts: Vec<Artifact>,
+/// Collects the artifacts of a bundle.
+pub(crate) struct ExportBuilder {
+    reader: ArtifactReader,
+    layout: LayoutWriter,
+    sources: BlobSources,
+    /// The files whose contents the bundle omits.
     earlier_files: BTreeSet<EarlierFile>,
-) -> Result<BundleExport, TransferError> {
-    let mut reader = ArtifactReader::new(proxy, operator);
-    let mut layout = LayoutWriter::default();
-    for artifact in artifacts {
-        reader.add_to(&mut layout, &artifact).await?;
+    earlier_blobs: BTreeSet<String>,
+}
+
+impl ExportBuilder {
+    pub(crate) fn new(reader: ArtifactReader, earlier_files: BTreeSet<EarlierFile>) -> Self {
+        let earlier_blobs = earlier_files.iter().map(|file| file.blob.clone()).collect();
+        Self {
+            reader,
+            layout: LayoutWriter::default(),
+            sources: BlobSources::new(),
+            earlier_files,
+            earlier_blobs,
+        }
     }
-    let contents = spawn_blocking(|| layout.finish_since(earlier_files))
-        .await
-        .map_err(|_| TransferError::Interrupted)??;
-    Ok(BundleExport { contents, reader })
+
+    /// Adds all or nothing of `artifact`. Hashes the files whose origin provides no SHA-256. With `verifies`, it reads the others too,
+    /// because an artifact cannot be left out once the bundle is being written.
+    pub(crate) async fn add(
+        &mut self,
+        artifact: &Artifact,
+        verifies: bool,
+    ) -> Result<(), TransferError> {
+        self.reader.blobs.clear();
+        let part = self.reader.build_part(artifact).await?;
+        self.reader.blobs.retain(|hex, _| !self.sources.contains_key(hex));
+        for blob in &part.blobs {
+            if verifies
+                && self.reader.blobs.contains_key(&blob.hex)
+                && !self.earlier_blobs.contains(&blob.hex)
+            {
+                read_blob(&self.reader, blob, None).await?;
+            }
+        }
+        self.layout.append(part)?;
+        self.sources.extend(std::mem::take(&mut self.reader.blobs));
+        Ok(())
+    }
+
+    pub(crate) async fn finish(self) -> Result<BundleExport, TransferError> {
+        let Self { mut reader, layout, sources, earlier_files, .. } = self;
+        reader.blobs = sources;
+        let contents = spawn_blocking(|| layout.finish_since(earlier_files))
+            .await
+            .map_err(|_| TransferError::Interrupted)??;
+        Ok(BundleExport { contents, reader })
+    }
 }
 
 impl std::fmt::Debug for BundleExport {
@@ -74,24 +108,33 @@ impl BundleExport {
             let Self { contents, reader } = self;
             send(&sender, contents.head().into()).await?;
             for blob in &contents.blobs {
-                let name = EntryName::Blob(blob.hex.clone());
-                let source = reader.blobs.get(&blob.hex);
-                let (site, file) =
-                    source.ok_or_else(|| TransferError::Unreadable(name.to_string()))?;
-                let (_, mut body) = reader.open(site, file).await?;
-                send(&sender, name.header(blob.len).into()).await?;
-                let digests = Vec::from_iter(blob.digest());
-                let mut hasher = BodyHasher::new(&digests, blob.len);
-                while let Some(bytes) = body.try_next().await? {
-                    hasher.update(bytes.clone()).await?;
-                    send(&sender, bytes).await?;
-                }
-                hasher.verify(&file.path).await.map_err(|_| unreadable_error(file))?;
+                send(&sender, EntryName::Blob(blob.hex.clone()).header(blob.len).into()).await?;
+                read_blob(&reader, blob, Some(&sender)).await?;
                 send(&sender, Bytes::from_static(padding(blob.len))).await?;
             }
             send(&sender, Bytes::from_static(END_OF_ARCHIVE)).await
         })
     }
+}
+
+/// Reads and verifies a blob, and passes its bytes to `sender`.
+async fn read_blob(
+    reader: &ArtifactReader,
+    blob: &BundleBlob,
+    sender: Option<&mpsc::Sender<Bytes>>,
+) -> Result<(), TransferError> {
+    let source = reader.blobs.get(&blob.hex);
+    let (site, file) = source.ok_or_else(|| TransferError::Unreadable(blob.digest_text()))?;
+    let (_, mut body) = reader.open(site, file).await?;
+    let digests = Vec::from_iter(blob.digest());
+    let mut hasher = BodyHasher::new(&digests, blob.len);
+    while let Some(bytes) = body.try_next().await? {
+        hasher.update(bytes.clone()).await?;
+        if let Some(sender) = sender {
+            send(sender, bytes).await?;
+        }
+    }
+    hasher.verify(&file.path).await.map_err(|_| unreadable_error(file))
 }
 
 async fn send(sender: &mpsc::Sender<Bytes>, bytes: Bytes) -> Result<(), TransferError> {

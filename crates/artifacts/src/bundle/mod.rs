@@ -12,7 +12,7 @@ mod update;
 
 pub(crate) use describe::ArtifactReader;
 pub use export::BundleExport;
-pub(crate) use export::prepare;
+pub(crate) use export::ExportBuilder;
 pub(crate) use import::OpenBundle;
 pub use report::{ImportReport, ImportedArtifact};
 pub(crate) use update::repository_of;

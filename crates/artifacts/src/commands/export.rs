@@ -8,21 +8,19 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::bundle::EarlierFile;
+use straightway_mirrors::bundle::{EarlierFile, MAX_BUNDLE_FILES};
 use straightway_mirrors::record::{ArtifactShape, RecordKind};
 use straightway_proxy::Proxy;
-use straightway_proxy::transfer::BundleOperator;
+use straightway_proxy::transfer::{BundleOperator, TransferError};
 
 use super::locked;
 use super::names::no_match_text;
-use crate::bundle::{self, ArtifactReader, BundleExport};
+use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
 use crate::lock::LockedPackage;
 use crate::service::Artifacts;
 
-/// Maximum number of files in an export, which matches the limit of the bundle format.
-const MAX_FILES: usize = 200_000;
 const KEEP_ADVICE: &str = "warm or import with --keep first, or export names without --kept";
 
 /// The body of `POST /api/export`.
@@ -40,7 +38,7 @@ pub struct ExportRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedPackage>,
     /// Whether to allow an incomplete export. If set, partly stored artifacts are exported as they are. Artifacts that are not kept are
-    /// exported even while a member that may store parts of them is unreachable.
+    /// exported even while a member that may store parts of them is unreachable. One that cannot be exported is left out.
     #[serde(default)]
     pub partial: bool,
     /// Whether to also export the repositories that the selected models depend on. Omitted from the JSON if false, because older nodes
@@ -61,7 +59,7 @@ pub struct ExportRequest {
 pub struct PreparedExport {
     /// The bundle, ready to be streamed to the client.
     pub bundle: BundleExport,
-    /// The names of the artifacts and signatures that were omitted because they are too incomplete.
+    /// The names of the artifacts and signatures that were omitted because they cannot be exported.
     pub left_out: Vec<String>,
     /// The ids of the members that have not answered.
     pub missing_members: BTreeSet<u64>,
@@ -99,7 +97,7 @@ impl Artifacts {
             let dependency_warnings =
                 Box::pin(needed::follow_dependencies(self, &reader, &request, &mut selection))
                     .await?;
-            let ExportSelection { mut artifacts, omitted_names, missing_members, warnings } =
+            let ExportSelection { mut artifacts, mut omitted_names, missing_members, warnings } =
                 selection;
             kept::add_locks(&self.ledger.read(), &mut artifacts);
             // The digests of earlier bundles let the importing site skip versions that it has removed. Omit them when exporting only models
@@ -109,12 +107,50 @@ impl Artifacts {
             let earlier_files =
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
             let artifacts = self.with_aliases(artifacts).await;
-            let bundle = bundle::prepare(proxy, operator, artifacts, earlier_files).await?;
+            let mut builder = ExportBuilder::new(reader, earlier_files);
+            let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
+            omitted_names.extend(failures.keys().cloned());
+            let bundle = builder.finish().await?;
             let lock_warnings = locked::verify(&request.locked, &omitted_names, bundle.records())?;
-            let warnings = [warnings, dependency_warnings, lock_warnings].concat();
+            let failures = failures.into_values().collect();
+            let warnings = [failures, warnings, dependency_warnings, lock_warnings].concat();
             Ok(PreparedExport { bundle, left_out: omitted_names, missing_members, warnings })
         })
     }
+}
+
+/// Adds `artifacts` to a bundle. If `is_partial`, some may fail, but not all. Returns the message for each of those, by its name.
+async fn add_all(
+    builder: &mut ExportBuilder,
+    artifacts: Vec<Artifact>,
+    is_partial: bool,
+) -> Result<BTreeMap<String, String>, KeepError> {
+    let mut failures = BTreeMap::new();
+    let mut candidate_count = artifacts.len();
+    for artifact in artifacts {
+        let Err(error) = builder.add(&artifact, is_partial).await else { continue };
+        let name = artifact.versioned_name().to_string();
+        let reason = match &error {
+            TransferError::Interrupted => return Err(error.into()),
+            TransferError::Unreadable(path) => {
+                format!("{path:?} is not stored or cannot be read; warm or import it")
+            }
+            error => error.to_string(),
+        };
+        let message = format!("{name} cannot be exported: {reason}");
+        candidate_count -= 1;
+        if is_partial && candidate_count > 0 {
+            failures.insert(name, message);
+            continue;
+        }
+        let message = message + if is_partial { "" } else { ", or export the rest with --partial" };
+        return Err(match error.status().as_u16() {
+            400 => KeepError::Invalid(message),
+            500.. => KeepError::MemberUnreachable(message),
+            _ => KeepError::Conflict(message),
+        });
+    }
+    Ok(failures)
 }
 
 /// Makes the importing site accept explicitly requested content, even if that site removed the content earlier.
@@ -177,7 +213,9 @@ async fn select_artifacts(
         if request.kept && matches.is_empty() {
             continue;
         }
-        let has_nothing = !matches.iter().any(can_export_partially);
+        // A partial backup goes on, because other kinds may have something.
+        let has_nothing =
+            !(exports_all && request.partial || matches.iter().any(can_export_partially));
         let may_be_incomplete =
             has_nothing || !request.partial && !matches.iter().all(is_kept_and_complete);
         if let Some(member) = missing_members.first().filter(|_| may_be_incomplete) {
@@ -208,7 +246,7 @@ async fn select_artifacts(
                 selection.omitted_names.push(artifact.versioned_name().to_string());
             }
         }
-        check_size(&selection.artifacts)?;
+        check_size(request, &selection.artifacts)?;
     }
     select_locked(artifacts, request, &mut selection).await?;
     if selection.artifacts.is_empty() {
@@ -248,12 +286,19 @@ async fn select_kept(
     Ok((selection.artifacts, missing_members))
 }
 
-fn check_size(artifacts: &[Artifact]) -> Result<(), KeepError> {
-    if artifacts.iter().map(|artifact| 1 + artifact.files.len()).sum::<usize>() > MAX_FILES {
-        let detail = "a bundle has at most 200,000 files; export fewer artifacts at a time";
-        return Err(KeepError::Invalid(detail.to_owned()));
+/// Refuses too many files before any is read. A partial export instead takes the artifacts that fit.
+fn check_size(request: &ExportRequest, artifacts: &[Artifact]) -> Result<(), KeepError> {
+    let count: usize = artifacts.iter().map(|artifact| artifact.files.len()).sum();
+    match artifacts.iter().max_by_key(|artifact| artifact.files.len()) {
+        Some(largest) if count > MAX_BUNDLE_FILES && !request.partial => {
+            Err(KeepError::Invalid(format!(
+                "a bundle lists at most {MAX_BUNDLE_FILES} files, and {} alone has {}; export fewer artifacts at a time, or those that fit with --partial",
+                largest.versioned_name(),
+                largest.files.len()
+            )))
+        }
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Selects the packages of the request's lock files. Scans the cache keys only once per package kind, because a lock file may list

@@ -47,7 +47,8 @@ pub(super) struct ExportArgs {
     /// File to write; - for standard output
     #[arg(long, short, value_name = "FILE", value_parser = path_parser())]
     output: PathBuf,
-    /// Also export incomplete artifacts, as far as they are stored, and those without a keep while a member does not answer
+    /// Also export incomplete artifacts, as far as they are stored, and those without a keep while a member does not answer; leave out
+    /// those that cannot be exported
     #[arg(long)]
     partial: bool,
     /// Also export the repositories that models need: the base of an adapter, and remote code
@@ -94,7 +95,7 @@ impl ExportArgs {
         }
         if left_out_count > 0 {
             eprintln!(
-                "warning: left out {} of which too little is stored: {}",
+                "warning: left out {} that cannot be exported: {}",
                 format_count(left_out_count),
                 escape_controls(&left_out_names.join(", "))
             );
@@ -270,7 +271,7 @@ async fn copy(
     let mut writer = BufWriter::with_capacity(WRITE_BYTES, writer);
     while let Some(bytes) = response.chunk().await {
         let bytes = bytes.map_err(|error| {
-            let message = format!("the export broke off ({error}); the node's log has the reason");
+            let message = format!("the export broke off ({error}); the node's log has the reason. If a file is damaged, --partial names its artifact and takes the rest");
             CommandFailure::Error(message.into())
         })?;
         writer.write_all(&bytes).await.map_err(write_error(path))?;

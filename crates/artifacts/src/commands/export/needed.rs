@@ -110,7 +110,7 @@ async fn add_dependency(
     selection.artifacts.extend(additions.artifacts);
     selection.omitted_names.extend(additions.omitted_names);
     selection.missing_members.extend(additions.missing_members);
-    check_size(&selection.artifacts).map(|()| None)
+    check_size(request, &selection.artifacts).map(|()| None)
 }
 
 /// Whether the export already includes an artifact that matches `name`.
