@@ -49,11 +49,16 @@ impl RecordCache {
         }
         let key = format!("{}:{}", name.kind.about().name, name.repository);
         let generation = self.ledger.revision.count();
-        if let Some((known, _)) =
-            self.by_name.get(&key).filter(|(known, _)| known.generation == generation)
-        {
-            return Some(known);
-        }
+        // Concurrent requests share one parse, because a large record takes a hundred megabytes.
+        let guard = loop {
+            match self.by_name.get_value_or_guard_async(&key).await {
+                Ok((known, _)) if known.generation >= generation => return Some(known),
+                Ok(_) => {
+                    drop(self.by_name.remove_if(&key, |(known, _)| known.generation < generation))
+                }
+                Err(guard) => break guard,
+            }
+        };
         let items = self.items(name)?;
         let parsing = self.ledger.runtime.spawn_blocking(move || {
             let records = parse(&items, generation);
@@ -61,7 +66,7 @@ impl RecordCache {
             (records, bytes.clamp(1, MAX_CACHED_BYTES / 2))
         });
         let (records, bytes) = parsing.await.ok()?;
-        self.by_name.insert(key, (records.clone(), bytes));
+        drop(guard.insert((records.clone(), bytes)));
         Some(records)
     }
 

@@ -1,6 +1,6 @@
 //! Resolves a command's URL paths into ledger file entries, which record what is stored. Also adds related paths, such as the further pages
 //! of a file list.
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{File, FileRole, Text};
@@ -60,6 +60,8 @@ pub(crate) async fn resolve(
         .enumerate()
         .flat_map(|(index, paths)| paths.files.iter().map(move |file| (index, file.clone())))
         .collect();
+    // All files of a version have the same few companions.
+    let mut seen_companions = HashSet::new();
     for depth in 0..MAX_DEPTH {
         let mut new_files = BTreeMap::new();
         for (index, file) in pending_files.drain(..) {
@@ -86,6 +88,7 @@ pub(crate) async fn resolve(
                     keepable_path
                         .companions(&content)
                         .into_iter()
+                        .filter(|path| seen_companions.insert((index, path.clone())))
                         .map(|path| (index, WantedFile { path, ..WantedFile::default() })),
                 );
             }

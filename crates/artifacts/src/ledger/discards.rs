@@ -12,6 +12,8 @@ use crate::storage::KeepStorage;
 
 /// Concurrency limit for removals. Concurrent removals share disk flushes.
 const MAX_CONCURRENT_REMOVALS: usize = 32;
+/// Maximum number of removals whose futures are in memory at a time.
+const REMOVALS_PER_BATCH: usize = 1024;
 
 /// Deletes the cached responses that a ledger change has discarded. The ledger must not change meanwhile.
 pub(super) struct Discarder<'a> {
@@ -39,12 +41,15 @@ impl Discarder<'_> {
                 resolved_discards.extend(self.resolve(discard).await);
             }
         }
-        let work: Vec<_> = discards
-            .iter()
-            .chain(&resolved_discards)
-            .map(|discard| self.discard(discard))
-            .collect();
-        stream::iter(work).for_each_concurrent(MAX_CONCURRENT_REMOVALS, |work| work).await;
+        let mut discards: Vec<_> = discards.iter().chain(&resolved_discards).collect();
+        // Removing single keys frees their space at once, but a member serves nothing until all are done.
+        if discards.len() > REMOVALS_PER_BATCH {
+            drop_covered(&mut discards);
+        }
+        for batch in discards.chunks(REMOVALS_PER_BATCH) {
+            let work: Vec<_> = batch.iter().map(|discard| self.discard(discard)).collect();
+            stream::iter(work).for_each_concurrent(MAX_CONCURRENT_REMOVALS, |work| work).await;
+        }
     }
 
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
@@ -130,6 +135,21 @@ impl Discarder<'_> {
             proxy.note_purge(self.log_index, purge);
         }
     }
+}
+
+/// Drops the discards of stems whose folders are discarded too.
+fn drop_covered(discards: &mut Vec<&Discard>) {
+    let folders: BTreeSet<_> = discards
+        .iter()
+        .filter_map(|discard| match discard {
+            Discard::Folder(prefix) => Some(prefix.clone()),
+            _ => None,
+        })
+        .collect();
+    discards.retain(|discard| {
+        let Discard::Stem(stem) = discard else { return true };
+        !stem.match_indices('/').any(|(end, _)| folders.contains(&stem[..=end]))
+    });
 }
 
 /// Converts `discard`, the ledger's instruction to delete responses, into cache purges. Does not check whether the responses are still in
