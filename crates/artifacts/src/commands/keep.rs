@@ -44,9 +44,17 @@ impl Artifacts {
             }
             let artifacts = self.clone();
             let requester = requester.clone();
-            run_detached(
-                async move { Box::pin(artifacts.make_keeps(request, token, &requester)).await },
-            )
+            run_detached(async move {
+                let lease = request.lease.map(|id| {
+                    artifacts.keeps.resume_lease(&requester, LeaseId(id)).hand_to_client()
+                });
+                let work = Box::pin(artifacts.make_keeps(request, token, &requester));
+                // The client has stopped renewing, and looking up many files takes minutes.
+                match &lease {
+                    Some(lease) => lease.renew_during(work).await,
+                    None => work.await,
+                }
+            })
             .await
         })
     }

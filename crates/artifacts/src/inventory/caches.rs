@@ -17,6 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) struct SiteCaches {
     pub(super) local: LocalCache,
     cluster: Option<Arc<dyn ClusterLink>>,
+    timeout: Duration,
     missing_members: RefCell<Vec<MissingMember>>,
 }
 
@@ -32,8 +33,18 @@ pub struct MissingMember {
 }
 
 impl SiteCaches {
-    pub(crate) fn new(local: LocalCache, cluster: Option<Arc<dyn ClusterLink>>) -> Self {
-        Self { local, cluster, missing_members: RefCell::default() }
+    /// A member may take `allowance` longer than usual to respond.
+    pub(crate) fn new(
+        local: LocalCache,
+        cluster: Option<Arc<dyn ClusterLink>>,
+        allowance: Duration,
+    ) -> Self {
+        Self {
+            local,
+            cluster,
+            timeout: RESPONSE_TIMEOUT + allowance,
+            missing_members: RefCell::default(),
+        }
     }
 
     /// Returns the members that have failed to respond so far.
@@ -55,7 +66,8 @@ impl SiteCaches {
         let mut missing_members = self.missing_members.borrow_mut();
         let mut members = cluster.members();
         members.retain(|member| missing_members.iter().all(|other| other.id != *member));
-        let calls = members.into_iter().map(|member| query_member(cluster, member, request));
+        let calls =
+            members.into_iter().map(|member| query_member(cluster, member, request, self.timeout));
         let mut responses = Vec::new();
         for response in Handle::current().block_on(join_all(calls)) {
             match response {
@@ -76,13 +88,13 @@ async fn query_member(
     cluster: &dyn ClusterLink,
     id: u64,
     request: &CacheQuery,
+    timeout: Duration,
 ) -> Result<CacheQueryResponse, MissingMember> {
     let name = cluster.member(id).map(|member| member.name).unwrap_or_default();
-    let reason =
-        match cluster.call(id, MemberCall::Inventory(request.clone()), RESPONSE_TIMEOUT).await {
-            Ok(MemberAnswer::Inventory(response)) => return Ok(response),
-            Ok(_) => "it has answered another call".to_owned(),
-            Err(CallError(reason)) => reason,
-        };
+    let reason = match cluster.call(id, MemberCall::Inventory(request.clone()), timeout).await {
+        Ok(MemberAnswer::Inventory(response)) => return Ok(response),
+        Ok(_) => "it has answered another call".to_owned(),
+        Err(CallError(reason)) => reason,
+    };
     Err(MissingMember { id, name, reason })
 }

@@ -15,6 +15,8 @@ use crate::ledger::{Requester, SiteLedger};
 
 /// How often a command renews its lease, which lasts [`LEASE_TTL`](straightway_ledger::LEASE_TTL).
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
+/// Maximum number of files that one change adds to a lease, because a member applies no other entry of the log meanwhile.
+const MAX_FILES_PER_CHANGE: usize = 4096;
 /// How long a failed command waits for the release of its lease to be committed.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,11 +48,16 @@ impl LocalLeases {
         self: &Arc<Self>,
         requester: &Requester,
         phase: LeasePhase,
-        files: Vec<File>,
+        mut files: Vec<File>,
     ) -> Result<CommandLease, KeepError> {
+        let rest = files.split_off(files.len().min(MAX_FILES_PER_CHANGE));
         let effects =
             self.ledger.commit(requester.stamp(now_ms()), Action::BeginLease(phase, files)).await?;
-        Ok(self.resume(requester, LeaseId(effects.number)))
+        let lease = self.resume(requester, LeaseId(effects.number));
+        if !rest.is_empty() {
+            lease.renew(phase, rest).await?;
+        }
+        Ok(lease)
     }
 
     /// Returns a handle for the existing lease `id`, and marks the lease as in use.
@@ -82,7 +89,7 @@ impl LocalLeases {
 
 impl CommandLease {
     /// Hands the lease over to an API client, which must renew or end it. Dropping the returned value no longer ends the lease.
-    pub(super) fn hand_to_client(mut self) -> Self {
+    pub(crate) fn hand_to_client(mut self) -> Self {
         self.is_disarmed = true;
         self
     }
@@ -99,11 +106,15 @@ impl CommandLease {
     }
 
     pub(super) async fn renew(&self, phase: LeasePhase, files: Vec<File>) -> Result<(), KeepError> {
-        self.leases
-            .ledger
-            .commit(self.requester.stamp(now_ms()), Action::RenewLease(self.id, phase, files))
-            .await
-            .map(drop)
+        let mut files = files.into_iter();
+        loop {
+            let batch = files.by_ref().take(MAX_FILES_PER_CHANGE).collect();
+            let action = Action::RenewLease(self.id, phase, batch);
+            self.leases.ledger.commit(self.requester.stamp(now_ms()), action).await?;
+            if files.as_slice().is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     /// Runs `work`, and renews the lease periodically meanwhile. Renewal errors are ignored, because the commit fails if the lease has
@@ -126,10 +137,9 @@ impl CommandLease {
 
     /// Commits `command` to the ledger and ends the lease. Any eviction protection that the command sets is timed from `time_ms`.
     pub(crate) async fn commit(&mut self, time_ms: u64, command: Command) -> Result<(), KeepError> {
-        self.leases
-            .ledger
-            .commit(self.requester.stamp(time_ms), Action::Commit(Some(self.id), command))
-            .await?;
+        let action = Action::Commit(Some(self.id), command);
+        let commit = self.leases.ledger.commit(self.requester.stamp(time_ms), action);
+        self.renew_during(Box::pin(commit)).await?;
         self.is_disarmed = true;
         Ok(())
     }

@@ -7,10 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use straightway_ledger::{Action, Change, ChangeStamp, Command, Ledger};
+use straightway_cluster::ClusterError;
+use straightway_ledger::{Action, Change, ChangeStamp, Command, Effects, LeaseId, Ledger};
 use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
+use tokio::time::{Instant, timeout_at};
 
+use super::allowance::time_allowance;
 use super::copy::{LedgerCopy, LedgerWriteGuard, json_line, log_write_failure, run_blocking};
 use super::entry;
 use super::follower::{BootstrapAttempt, LogFollower};
@@ -27,6 +30,9 @@ use crate::error::KeepError;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for another member to start sending its ledger copy.
 const COPY_TIMEOUT: Duration = Duration::from_mins(1);
+const OUTCOME_UNKNOWN_ERROR: KeepError = KeepError::Busy(
+    "this member has fallen behind, so it cannot tell whether the command has taken effect; repeat it",
+);
 
 /// The components that a member needs to synchronize its ledger copy with the cluster.
 #[derive(Clone, Copy)]
@@ -171,6 +177,36 @@ impl MemberLedger<'_> {
         join_all(other_members.into_iter().map(query_member).collect::<Vec<_>>()).await
     }
 
+    /// Commits `change` through the Raft log, and returns its effects on this member's copy.
+    pub(super) async fn commit(self, change: Change) -> Result<Effects, KeepError> {
+        let change_id = getrandom::u64().unwrap_or_default();
+        let pending_change = self.follower.await_change(change_id);
+        let allowance = time_allowance(self.copy);
+        let is_timeout =
+            |error: &KeepError| matches!(error, KeepError::Cluster(ClusterError::Timeout { .. }));
+        let error = match self.propose(change_id, &json_line(&change), None).await {
+            Ok(_) => return pending_change.outcome().unwrap_or(Err(OUTCOME_UNKNOWN_ERROR)),
+            Err(error) if is_timeout(&error) => error,
+            Err(error) => return Err(error),
+        };
+        // Applying a large change takes longer than the log waits. The follower holds its state meanwhile.
+        let deadline = Instant::now() + allowance;
+        drop(timeout_at(deadline, self.follower.state.lock()).await);
+        let Some(outcome) = pending_change.outcome() else { return Err(error) };
+        // A later entry confirms that each member has applied the change or cannot serve. No lease has this ID.
+        let barrier = json_line(&Change {
+            stamp: ChangeStamp::default(),
+            action: Action::EndLease(LeaseId(0)),
+        });
+        while Instant::now() < deadline {
+            match self.propose(getrandom::u64().unwrap_or_default(), &barrier, None).await {
+                Err(error) if is_timeout(&error) => {}
+                result => return result.and(outcome),
+            }
+        }
+        Err(error)
+    }
+
     /// Appends the ledger change `json` to the Raft log, split over several entries if needed. `change_id` identifies the change in those
     /// entries. The last entry also carries `purge`, if given. Returns the number of purged objects.
     pub(super) async fn propose(
@@ -181,6 +217,11 @@ impl MemberLedger<'_> {
     ) -> Result<u64, KeepError> {
         /// Maximum number of log entries appended concurrently.
         const AT_ONCE: usize = 8;
+        if json.len() > entry::MAX_STAGED_BYTES {
+            let message =
+                "the command is too large for the cluster's log; name fewer artifacts at a time";
+            return Err(KeepError::Invalid(message.to_owned()));
+        }
         let (parts, final_entry) = entry::encode_change(change_id, json);
         for batch in parts.chunks(AT_ONCE) {
             let appends: Vec<_> =

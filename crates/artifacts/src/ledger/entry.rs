@@ -18,7 +18,7 @@ const KIND_COMMIT: u8 = b'C';
 const PART_BYTES: usize = 48 << 10;
 /// Maximum total size of the buffered fragments of incomplete changes. On overflow the oldest change is dropped. If that change is later
 /// committed, this member must fetch the ledger from a peer.
-const MAX_STAGED_BYTES: usize = 1 << 30;
+pub(super) const MAX_STAGED_BYTES: usize = 1 << 30;
 /// Maximum number of incomplete changes whose fragments are buffered. On overflow the oldest change is dropped.
 const MAX_STAGED_CHANGES: usize = 64;
 

@@ -17,7 +17,9 @@
 //! | `mirrors.rs` | which mirror of the ledger a route is |
 //! | `history.rs` | the notes for the history, and its lines in the log |
 //! | `selection.rs` | the items that have changed |
+//! | `allowance.rs` | the time that a large site adds to timeouts |
 //! | `legacy/` | the keeps and shelves of earlier releases |
+mod allowance;
 mod by_name;
 mod catch_up;
 mod copy;
@@ -37,6 +39,7 @@ mod spared;
 mod store;
 mod watermark;
 
+pub(crate) use allowance::time_allowance;
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;

@@ -312,10 +312,7 @@ impl SiteLedger {
             return write_task.await.map_err(|_| KeepError::STOPPING)?;
         };
         self.require_current().await?;
-        let change_id = getrandom::u64().unwrap_or_default();
-        let pending_change = member.follower.await_change(change_id);
-        member.propose(change_id, &json_line(&change), None).await?;
-        pending_change.outcome().unwrap_or(Err(KeepError::Busy("this member has fallen behind, so it cannot tell whether the command has taken effect; repeat it")))
+        Box::pin(member.commit(change)).await
     }
 
     /// Commits a ledger change and a cache purge atomically, in the same Raft log entry. Returns the number of client-uploaded objects that

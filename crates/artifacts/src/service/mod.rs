@@ -26,7 +26,7 @@ use crate::cluster::ClusterLink;
 use crate::error::KeepError;
 use crate::inventory::{Holdings, Inventory, KeptVersion, MissingMember, SiteCaches};
 use crate::keep::{Keeps, KeptVersions, versions_of};
-use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys};
+use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys, time_allowance};
 
 pub use member::LocalMember;
 
@@ -122,7 +122,8 @@ impl Artifacts {
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
         let timeout_message =
             "reading the stored lists takes too long; give a longer name, or check the disk";
-        timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.operator_permits, true, work))
+        let limit = OPERATOR_TIMEOUT + time_allowance(&self.ledger.copy);
+        timeout(limit, self.run_inventory(&self.operator_permits, true, work))
             .await
             .map_err(|_| InventoryError::Refused(timeout_message.into()))?
     }
@@ -169,7 +170,9 @@ impl Artifacts {
         let permit = semaphore.clone().acquire_owned().await;
         let task = self.ledger.runtime.spawn_blocking(move || {
             let _permit = permit;
-            let caches = SiteCaches::new(local_cache, keeps.cluster().cloned());
+            // Listing the keys is only the first step of a scan.
+            let allowance = time_allowance(&keeps.ledger.copy) / 4;
+            let caches = SiteCaches::new(local_cache, keeps.cluster().cloned(), allowance);
             let holdings =
                 NodeHoldings { kept_versions: reports_losses.then(|| keeps.versions()), keeps };
             Ok((work(Inventory::new(&caches, &holdings))?, caches.missing_members()))

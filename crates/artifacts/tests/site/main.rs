@@ -18,6 +18,7 @@ mod cluster;
 mod exports;
 mod history;
 mod imports;
+mod late_entries;
 mod node;
 mod operator;
 mod oracle;

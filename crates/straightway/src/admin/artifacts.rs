@@ -15,6 +15,7 @@ use straightway_proxy::usage::{
 };
 
 use super::messages::{AdminBody, json_response};
+use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
@@ -38,8 +39,16 @@ pub(super) async fn answer(
     let (parts, _) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default();
     match parts.method {
-        Method::GET | Method::HEAD => json_response(&list(node, &parts.headers, query).await?),
-        Method::DELETE => delete(node, &parts.headers, query, requester).await,
+        Method::GET | Method::HEAD => json_response(
+            &with_keepalive(&parts.extensions, Box::pin(list(node, &parts.headers, query))).await?,
+        ),
+        Method::DELETE => {
+            with_keepalive(
+                &parts.extensions,
+                Box::pin(delete(node, &parts.headers, query, requester)),
+            )
+            .await
+        }
         _ => Err(Problem::method("GET, HEAD, DELETE")),
     }
 }

@@ -157,7 +157,7 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     let endpoint = path.split('?').next().unwrap_or(path);
     let response =
         client.expect_success(Method::GET, endpoint, path, HeaderMap::new(), None).await?;
-    let text = response.text(64 << 20).await;
+    let text = response.text(256 << 20).await;
     Ok(serde_json::from_str(&text)?)
 }
 

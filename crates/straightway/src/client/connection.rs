@@ -44,6 +44,9 @@ pub struct Reply {
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(1);
+/// The admin endpoints that work on each file of a repository before they respond.
+const SLOW_ENDPOINTS: [&str; 2] = ["/api/artifacts?", "/api/keeps?"];
+const SLOW_ENDPOINT_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Awaits `future` for up to `timeout`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not
 /// done `description`, such as `"answered"`.
@@ -314,7 +317,9 @@ impl Client {
         let response = if has_body {
             response.await?
         } else {
-            with_timeout(&authority, "answered", READ_TIMEOUT, response).await?
+            let is_slow = SLOW_ENDPOINTS.iter().any(|endpoint| path.starts_with(endpoint));
+            let timeout = if is_slow { SLOW_ENDPOINT_TIMEOUT } else { READ_TIMEOUT };
+            with_timeout(&authority, "answered", timeout, response).await?
         };
         let (head, body) = response.into_parts();
         Ok(Reply {

@@ -38,6 +38,8 @@ pub(crate) struct Network {
     pub(crate) is_slow: AtomicBool,
     /// Whether each member fails to read its objects back for another one.
     pub(crate) fails_read_backs: AtomicBool,
+    /// Whether the next entry of the log times out although it is applied, as a large one does.
+    pub(crate) next_entry_is_late: AtomicBool,
     /// While it is set, the bytes of each replica wait for its next change. Their receiver has a half-written object until then.
     pub(crate) holds_copies: watch::Sender<bool>,
     /// The lists of replicas that this member has asked for reach it only once that changes.
@@ -70,6 +72,7 @@ impl Network {
             breakpoint: Breakpoint::default(),
             is_slow: AtomicBool::new(false),
             fails_read_backs: AtomicBool::new(false),
+            next_entry_is_late: AtomicBool::new(false),
             holds_copies: watch::Sender::new(false),
             holds_lists_for: watch::Sender::new(None),
             next_fate: Mutex::default(),
@@ -177,6 +180,9 @@ impl SimulatedLink {
     /// Returns once each member has applied an event or has no lease.
     async fn publish(&self, event: Event) -> Result<(), ClusterError> {
         let (index, _) = self.propose(|state| state.commit(Some(event), |_| {})).await?;
+        if self.network.next_entry_is_late.swap(false, Ordering::Relaxed) {
+            return Err(ClusterError::Timeout { what: "a change", waited: LOG_TIMEOUT });
+        }
         let holds = |state: &LogState| {
             state.members.values().all(|member| member.applied >= index || !member.has_lease)
         };
