@@ -1,10 +1,13 @@
 //! The request and response types of `/api/keeps`, the API that protects files from eviction. [`Keeps`](super::Keeps) uses the same types
 //! inside the node.
 use serde::{Deserialize, Serialize};
+use straightway_mirrors::bundle::MAX_VERSION_FILES;
 
 pub use crate::cluster::{KeepLoss, ReplicaShortage};
 use crate::error::KeepError;
 
+/// Maximum length of the JSON of a [`KeepRequest`] or [`LeaseRequest`]. Each file has a path by its commit and one by its branch.
+pub const MAX_REQUEST_BYTES: usize = (MAX_VERSION_FILES * 2 * 512).next_power_of_two();
 /// Maximum length of a keep's name in bytes.
 const MAX_NAME_BYTES: usize = 2000;
 /// Maximum length of a path in bytes.

@@ -121,6 +121,9 @@ impl<'a> WarmRun<'a> {
     /// Lists the files of all targets and determines their sizes. Only metadata, such as listings and manifests, is cached at this stage.
     async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
         self.list().await?;
+        if is_for_keep {
+            self.check_keep_size()?;
+        }
         self.query_cache().await?;
         // A single file needs no `HEAD` request, because its `GET` reports the size early enough. `--keep` must check all sizes up front.
         if is_for_keep || self.items.iter().filter(|item| item.response.is_file).count() > 1 {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use serde::de::DeserializeOwned;
 use straightway_artifacts::Requester;
-use straightway_artifacts::keep::messages::{ChoiceRequest, KeepRequest, LeaseRequest};
+use straightway_artifacts::keep::messages::{
+    ChoiceRequest, KeepRequest, LeaseRequest, MAX_REQUEST_BYTES,
+};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -20,8 +22,8 @@ use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Maximum size of a request body in bytes, which is enough for about 150,000 paths.
-const MAX_BODY_BYTES: usize = 32 << 20;
+/// The length up to which a body needs no permit, so that large keeps do not hold up the renewals of leases.
+const MAX_RENEWAL_BYTES: u64 = 128;
 /// Limits the request bodies that are in memory at a time.
 static BODY_PERMITS: Semaphore = Semaphore::const_new(2);
 /// Limits concurrent small requests, which have at most [`MAX_SHORT_BODY_PATHS`] paths. A request needs one of only two [`BODY_PERMITS`] to
@@ -31,7 +33,7 @@ static SHORT_BODY_PERMITS: Semaphore = Semaphore::const_new(32);
 /// [`SHORT_BODY_PERMITS`].
 const MAX_SHORT_BODY_PATHS: usize = 10_000;
 /// Timeout for acquiring a [`BODY_PERMITS`] permit and receiving the request body.
-const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
+const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(4);
 
 /// Handles `/api/keeps`, for all methods.
 pub(super) async fn answer(
@@ -66,9 +68,8 @@ pub(super) async fn answer(
             }
             let name =
                 name.ok_or_else(|| bad_request("give the name or the path of a keep as ?name="))?;
-            json_response(
-                &node.artifacts.keeps.release(&name, lock_file.as_deref(), requester).await?,
-            )
+            let release = node.artifacts.keeps.release(&name, lock_file.as_deref(), requester);
+            json_response(&with_keepalive(request.extensions(), release).await?)
         }
         _ => Err(Problem::method("GET, HEAD, POST, DELETE")),
     }
@@ -113,8 +114,10 @@ pub(super) async fn answer_leases(
 async fn read_paths<T: DeserializeOwned>(
     request: Request<Incoming>,
 ) -> Result<(Option<SemaphorePermit<'static>>, T), Problem> {
+    let is_renewal = request.body().size_hint().upper().is_some_and(|len| len <= MAX_RENEWAL_BYTES);
     let read = async {
-        (BODY_PERMITS.acquire().await.ok(), read_json_up_to(request, MAX_BODY_BYTES).await)
+        let permit = if is_renewal { None } else { BODY_PERMITS.acquire().await.ok() };
+        (permit, read_json_up_to(request, MAX_REQUEST_BYTES).await)
     };
     let timeout_error =
         |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
@@ -130,6 +133,7 @@ pub(super) async fn answer_choices(
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
+    let extensions = request.extensions().clone();
     let ChoiceRequest { host, names } = read_json(request).await?;
     let parse_model = |name: &String| {
         name.parse::<ArtifactName>()
@@ -142,7 +146,8 @@ pub(super) async fn answer_choices(
         .collect::<Option<_>>()
         .ok_or_else(|| bad_request("write each name as huggingface:ORG/MODEL@COMMIT"))?;
     let operator = BundleOperator { host, ..BundleOperator::default() };
-    node.artifacts.mark_omitted_files(&operator, names, requester).await?;
+    with_keepalive(&extensions, node.artifacts.mark_omitted_files(&operator, names, requester))
+        .await?;
     json_response(&serde_json::json!({}))
 }
 

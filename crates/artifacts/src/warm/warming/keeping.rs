@@ -8,12 +8,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::bundle::MAX_VERSION_FILES;
 use tokio::time::{sleep, timeout};
 
 use super::needed::dependency_owner;
 use super::{WarmItem, WarmRun};
 use crate::keep::RENEWAL_INTERVAL;
-use crate::keep::messages::{KeepRequest, KeepSummary, LeaseRequest, WantedFile, WantedKeep};
+use crate::keep::messages::{
+    KeepRequest, KeepSummary, LeaseRequest, MAX_REQUEST_BYTES, WantedFile, WantedKeep,
+};
 use crate::warm::error::{WarmError, display_path};
 use crate::warm::keeper::{KeepDuration, Keeper};
 use crate::warm::target::WarmTarget;
@@ -67,6 +70,20 @@ impl WarmRun<'_> {
             }
             result
         })
+    }
+
+    /// Refuses a run that would fetch all its files and then fail to keep them.
+    pub(super) fn check_keep_size(&self) -> Result<(), WarmError> {
+        let count = self.select_items(|item| item.response.is_file).len();
+        let request_bytes =
+            || serde_json::to_vec(&self.lease_request()).map_or(0, |json| json.len());
+        if count <= MAX_VERSION_FILES && request_bytes() <= MAX_REQUEST_BYTES {
+            return Ok(());
+        }
+        Err(WarmError::NotKeepable(format!(
+            "{count} files cannot be kept at once, because one command takes {MAX_VERSION_FILES} files and {} MiB of paths; name fewer artifacts, or choose files with --include",
+            MAX_REQUEST_BYTES >> 20
+        )))
     }
 
     async fn fetch_with_lease(&mut self, lease: &KeepLease<'_>) -> Result<(), WarmError> {

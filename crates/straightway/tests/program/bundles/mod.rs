@@ -2,6 +2,7 @@
 mod conflicts;
 mod folders;
 mod image_shapes;
+mod large;
 mod needed;
 mod output_file;
 mod restored_disks;
