@@ -70,6 +70,10 @@ async fn run(seed: u64) {
             _ => {
                 let mut next: Vec<char> = NAMES.into_iter().filter(|_| below(5) > 0).collect();
                 next.extend(next.is_empty().then_some('d'));
+                // A start without the only disk so far would begin another cache, which rightly refuses that disk.
+                if disks.was_always_single_disk() && !next.contains(&'a') {
+                    next.push('a');
+                }
                 let by = below(next.len());
                 next.rotate_left(by);
                 lose(&disks, &next, &mut latest);
