@@ -64,7 +64,8 @@ pub(crate) fn begin(
         || transient,
         |state| match &response {
             Some(_) if is_whole && !state.schedule.has_stream() => {
-                state.schedule.begin_stream();
+                // A shared body has one version, and a mirror renews its links, so ranges that have begun to work can complete it.
+                state.schedule.begin_stream(!request.is_for_shared_body());
                 true
             }
             Some(_) => {

@@ -144,10 +144,11 @@ impl SliceSchedule {
         }
     }
 
-    /// Registers an origin response that carries the whole body.
-    pub(crate) fn begin_stream(&mut self) {
+    /// Registers an origin response that carries the whole body. With `is_fallback`, it stays open after range requests have overtaken it,
+    /// which costs the bytes that fill the buffers on its way.
+    pub(crate) fn begin_stream(&mut self, is_fallback: bool) {
         self.limit = ConnectionLimit::new(self.limit.ceiling(), true);
-        self.stream = Some(WholeBodyStream { next_slice: 0, is_fallback: true });
+        self.stream = Some(WholeBodyStream { next_slice: 0, is_fallback });
     }
 
     pub(crate) fn end_stream(&mut self) {
