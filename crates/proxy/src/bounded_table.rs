@@ -52,6 +52,28 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
         self.is_empty.store(false, Ordering::Relaxed);
     }
 
+    /// Returns the value of a key if `is_valid` accepts it and its age. Otherwise replaces it with the default, which callers that race share.
+    pub(crate) fn get_or_renew(
+        &self,
+        key: impl Hash,
+        is_valid: impl FnOnce(&V, Duration) -> bool,
+    ) -> V
+    where
+        V: Default,
+    {
+        let hash = self.hasher.hash_one(key);
+        let mut entries = self.entries.lock();
+        if let Some((value, inserted_at)) = entries.get(&hash)
+            && is_valid(value, inserted_at.elapsed())
+        {
+            return value.clone();
+        }
+        let value = V::default();
+        entries.insert(hash, (value.clone(), Instant::now()));
+        self.is_empty.store(false, Ordering::Relaxed);
+        value
+    }
+
     /// The hash of a key, for [`Self::touch`].
     pub(crate) fn hash_of(&self, key: impl Hash) -> u64 {
         self.hasher.hash_one(key)
@@ -80,11 +102,14 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
 }
 
 impl<T, const MAX: usize> BoundedTable<Weak<T>, MAX> {
-    /// Returns the value that another caller still holds for this key, or else a new one. Callers that race may each make their own.
+    /// Returns the value that another caller still holds for this key, or else a new one. `make` must not use the table.
     pub(crate) fn share(&self, key: impl Hash, make: impl FnOnce() -> T) -> Arc<T> {
-        self.get(&key).and_then(|(value, _)| value.upgrade()).unwrap_or_else(|| {
+        let hash = self.hasher.hash_one(key);
+        let mut entries = self.entries.lock();
+        entries.get(&hash).and_then(|(value, _)| value.upgrade()).unwrap_or_else(|| {
             let value = Arc::new(make());
-            self.insert(key, Arc::downgrade(&value));
+            entries.insert(hash, (Arc::downgrade(&value), Instant::now()));
+            self.is_empty.store(false, Ordering::Relaxed);
             value
         })
     }

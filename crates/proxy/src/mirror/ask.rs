@@ -1,4 +1,6 @@
 //! Sends the cache's requests to a mirrored service, and normalizes the responses so that ordinary HTTP caching rules apply.
+mod digest;
+
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,17 +12,15 @@ use http::header::{
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use http_body::Body as _;
 use straightway_caching::resolve_reference;
-use straightway_mirrors::{Digest, Preset, StorageForm};
+use straightway_mirrors::{Preset, StorageForm};
 
+use super::early_bodies::EarlyBody;
 use super::index::{self, IndexReadError};
 use super::send::{RequestDestination, ServiceCall};
 use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
 use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
-use crate::request::mirrored::{
-    DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, WITNESS_HEADER,
-    parse_header, set_header,
-};
+use crate::request::mirrored::{LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
 use crate::upstream::fields::apply_response_headers;
 use crate::upstream::{
@@ -181,6 +181,7 @@ impl MirrorFetch<'_> {
             self.examine_file(&followed, &mut stored_headers).await?;
         }
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
+            self.remember_link(&followed, &stored_headers, call.revalidates_name);
             self.fetch_moved_tag(&stored_headers, request_etag.as_ref()).await?;
             if request_etag.is_some() {
                 former::embed_headers(
@@ -251,10 +252,73 @@ impl MirrorFetch<'_> {
         method: &Method,
         request_headers: &HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
-        if matches!(self.mirror_request.step, MirrorStep::Name) || method == Method::HEAD {
-            call.probe(destination, request_headers.clone()).await
-        } else {
-            self.get(call, destination, request_headers).await
+        let early_bodies = &self.mirrors.early_bodies;
+        if matches!(self.mirror_request.step, MirrorStep::Name) {
+            if let Some(key) =
+                keys::blob_key(self.mirror_request, self.mirror_request.resource().digest.as_ref())
+                && let Some(mut body) = early_bodies.claim(&key)
+            {
+                return Box::pin(self.probe_by_download(
+                    call,
+                    destination,
+                    request_headers,
+                    &mut body,
+                ))
+                .await;
+            }
+        } else if method == Method::GET {
+            return match early_bodies.take(self.request.key(), request_headers).await {
+                Some(followed) => Ok(followed),
+                None => self.get(call, destination, request_headers).await,
+            };
+        }
+        call.probe(destination, request_headers.clone()).await
+    }
+
+    /// Fetches a name entry's headers with a `GET`, and leaves the open response in `body`.
+    async fn probe_by_download(
+        &self,
+        call: &ServiceCall<'_>,
+        destination: &RequestDestination,
+        request_headers: &HeaderMap,
+        body: &mut EarlyBody,
+    ) -> Result<FollowedResponse, OriginError> {
+        let download = call.send(destination, &Method::GET, request_headers.clone()).await?;
+        match download.response.status().as_u16() {
+            200 => {}
+            // The storage may demand ranges for a large file.
+            ..=400 | 413 => return call.probe(destination, request_headers.clone()).await,
+            _ => return Ok(download),
+        }
+        let mut head = download.to_head();
+        // A registry may say more about a layer than its storage does.
+        if !self.identifies_body(&head) || !head.response.headers().contains_key(CONTENT_LENGTH) {
+            head = call.probe(destination, request_headers.clone()).await?;
+        }
+        // Other logins may take the response, so it must be one that this login could have shared with them.
+        if self.identifies_body(&head) {
+            *body = EarlyBody::Open(Box::new(download));
+        }
+        Ok(head)
+    }
+
+    /// Lets the download of a blob use the link to which the request for its name entry was redirected.
+    fn remember_link(
+        &self,
+        probe: &FollowedResponse,
+        name_headers: &HeaderMap,
+        is_revalidation: bool,
+    ) {
+        // A revalidation may leave a redirect unfollowed, so it does not show that there is none.
+        if self.mirror_request.form() == StorageForm::Blob
+            && !(is_revalidation && probe.redirects.is_empty())
+            && let Some(SharedBodyId { etag, digest, .. }) =
+                SharedBodyId::from_headers(name_headers)
+        {
+            self.mirrors
+                .redirects
+                .slot(self.request, self.mirror_request, &etag, digest.is_some())
+                .remember(probe);
         }
     }
 
@@ -321,122 +385,6 @@ impl MirrorFetch<'_> {
             .link
             .as_ref()
             .is_some_and(|link| self.request.is_target_of(link)))
-    }
-
-    /// Adds a file's digest and `ETag` to the headers to be stored (`stored_headers`). Also prevents a web page, such as a login form, from
-    /// being stored as the file.
-    async fn examine_file(
-        &self,
-        followed: &FollowedResponse,
-        stored_headers: &mut HeaderMap,
-    ) -> Result<(), IndexReadError> {
-        let MirrorRequest { located, step, credentials, .. } = self.mirror_request;
-        let origin_digest = followed
-            .first_server_headers()
-            .find_map(|headers| self.preset.promised_digest(headers));
-        let relayed_digest = fields::relayed_digest(self.preset, followed);
-        // For a Git LFS object, the stated digest only repeats the digest in the client's path, so it does not prove that the response is
-        // the file.
-        let is_lfs_object = self.request.route.lfs_object(&located.place.path).is_some();
-        let is_web_page = (is_lfs_object || origin_digest.is_none() && relayed_digest.is_none())
-            && fields::is_unexpected_web_page(located, followed);
-        match step {
-            // Remove the `ETag`, so that the web page does not point to a shared body. The client's response is then fetched separately.
-            MirrorStep::Name if is_web_page => drop(stored_headers.remove(ETAG)),
-            // Skip the digest, because the anonymous name entry of a plain file is only used to answer `HEAD`. The exception is an entry
-            // that the node requested itself, with `no-cache`.
-            MirrorStep::Name
-                if located.resource.form == StorageForm::File
-                    && credentials.is_none()
-                    && !self.request.directives().no_cache => {}
-            _ => {
-                self.add_expected_digest(followed, (origin_digest, relayed_digest), stored_headers)
-                    .await?;
-            }
-        }
-        // The response may be the real file with a wrong `Content-Type`. Make the digest check mandatory, so that a web page is rejected
-        // before it is stored.
-        if let Some(digest) =
-            parse_header::<Digest>(stored_headers, &DIGEST_HEADER).filter(|_| is_web_page)
-        {
-            set_header(stored_headers, DIGEST_HEADER, digest.into_mandatory().to_string());
-        }
-        let is_verified = stored_headers.contains_key(DIGEST_HEADER)
-            && followed.response.status() == StatusCode::OK;
-        if is_web_page && !is_verified {
-            fields::forbid_storing(stored_headers);
-        }
-        Ok(())
-    }
-
-    /// Adds the file's expected digest to `stored_headers`, before they are stored.
-    ///
-    /// `origin_digest` is the digest that the origin itself sent. `relayed_digest` is the digest that a redirect target sent. A relayed
-    /// digest does not give the client access to a body that is already cached under that digest. Fails with 409 if the origin sent a
-    /// different version of the file than was requested.
-    async fn add_expected_digest(
-        &self,
-        followed: &FollowedResponse,
-        (origin_digest, relayed_digest): (Option<Digest>, Option<Digest>),
-        stored_headers: &mut HeaderMap,
-    ) -> Result<(), IndexReadError> {
-        let response_headers = followed.response.headers();
-        let path_digest = &self.mirror_request.resource().digest;
-        let is_name = matches!(self.mirror_request.step, MirrorStep::Name);
-        let promised_digest =
-            path_digest.clone().or_else(|| origin_digest.clone()).or(relayed_digest);
-        if let MirrorStep::Body(name) = &self.mirror_request.step {
-            let is_other_version = match (&name.digest, promised_digest) {
-                (Some(expected_digest), Some(promised_digest)) => {
-                    expected_digest.algorithm() == promised_digest.algorithm()
-                        && *expected_digest != promised_digest
-                }
-                (Some(_), None) => false,
-                (None, _) => stored_headers.get(ETAG) != Some(&name.etag),
-            };
-            stored_headers.insert(ETAG, name.etag.clone());
-            stored_headers.insert(WITNESS_HEADER, fields::witness(response_headers));
-            name.write_headers(stored_headers);
-            return if is_other_version {
-                Err(IndexReadError::Status(StatusCode::CONFLICT))
-            } else {
-                Ok(())
-            };
-        }
-        let digest = match promised_digest {
-            Some(digest) => Some(digest),
-            None => match self.index_entry().await {
-                Ok(entry) => entry.digest.clone(),
-                // The client may not read the index, so there is no digest to check the file against.
-                Err(IndexReadError::Status(status))
-                    if StatusClass::from_status(status) == StatusClass::Denied =>
-                {
-                    None
-                }
-                // The index is unavailable, so the file cannot be verified. Deliver the file without storing it.
-                Err(_) => {
-                    fields::forbid_storing(stored_headers);
-                    if is_name {
-                        stored_headers.remove(ETAG);
-                    }
-                    None
-                }
-            },
-        };
-        let Some(digest) = digest else { return Ok(()) };
-        if is_name {
-            if origin_digest.as_ref() != Some(&digest) {
-                // Do not grant access to a shared body on digest and length alone. The client chose the digest in the path, and might also
-                // control the length of a web page. Its response is fetched separately.
-                if path_digest.is_some() && !response_headers.contains_key(ETAG) {
-                    return Ok(());
-                }
-                stored_headers.insert(WITNESS_HEADER, fields::witness(response_headers));
-            }
-            set_header(stored_headers, ETAG, format!("\"{}\"", digest.hex()));
-        }
-        set_header(stored_headers, DIGEST_HEADER, digest.to_string());
-        Ok(())
     }
 
     /// If an image tag now points to a new manifest, fetches that manifest before the cached tag is updated. A rate-limiting registry may

@@ -19,7 +19,6 @@ use straightway_mirrors::{Digest, FreshnessClass, HubRequest, Preset};
 use super::lists::OnMissingPage;
 use super::reader::{MirrorReader, NodePath, ReadFailure, read_body};
 use super::service::MirrorService;
-use super::steps::StepSource;
 use crate::logged::LoggedResult as _;
 use crate::origin::verdict::is_withdrawal;
 use crate::records::Revocation;
@@ -77,7 +76,7 @@ impl MirrorService {
             .as_ref()
             .filter(|_| HubRequest::is_withdrawn(status, headers, has_credentials))
         {
-            let reader = reader(self, request, mirror_request);
+            let reader = MirrorReader::for_step(self, request, mirror_request);
             let spares_kept = is_withdrawal(request, status);
             return Box::pin(reader.remove_cached_metadata(&hub_request.repository, spares_kept))
                 .await;
@@ -92,7 +91,7 @@ impl MirrorService {
         }
         let path = path_of(request, mirror_request);
         let step = mirror_request.step.clone();
-        let request = reader(self, request, mirror_request).request(
+        let request = MirrorReader::for_step(self, request, mirror_request).request(
             &path,
             step,
             Method::GET,
@@ -145,7 +144,7 @@ impl MirrorService {
             (None, None) => return,
         };
         let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
-        let suffixes = reader(self, request, mirror_request)
+        let suffixes = MirrorReader::for_step(self, request, mirror_request)
             .key_suffixes(&path_of(request, mirror_request), MirrorStep::Name);
         self.cache.revoke(Revocation { prefixes, ends: suffixes }).await;
     }
@@ -168,7 +167,7 @@ impl PrefetchJob {
     }
 
     fn reader(&self) -> MirrorReader<'_> {
-        reader(&self.mirrors, &self.request, &self.mirror_request)
+        MirrorReader::for_step(&self.mirrors, &self.request, &self.mirror_request)
     }
 
     /// How long the result of a background request is remembered.
@@ -287,16 +286,6 @@ fn immutable_path(
         && !headers.contains_key(WITNESS_HEADER);
     let digest: Digest = is_eligible.then(|| parse_header(headers, &DIGEST_HEADER))??;
     preset.lasting_path(&located.place.path, &digest)
-}
-
-fn reader<'a>(
-    mirrors: &'a Arc<MirrorService>,
-    client_request: &'a ProxyRequest,
-    mirror_request: &'a MirrorRequest,
-) -> MirrorReader<'a> {
-    let host = mirror_request.located.place.host.as_deref();
-    let credentials = mirror_request.credentials.as_ref();
-    MirrorReader { mirrors, client_request, host, credentials, source: &StepSource::Cache }
 }
 
 fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {

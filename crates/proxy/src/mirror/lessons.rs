@@ -24,7 +24,7 @@ pub(super) struct PrefetchState {
     pub(super) tasks: BackgroundTasks,
     pub(super) fetch_permits: Semaphore,
     search_permits: Semaphore,
-    attempts: Mutex<BoundedTable<PrefetchAttempt, MAX_RESULTS>>,
+    attempts: BoundedTable<PrefetchAttempt, MAX_RESULTS>,
     /// The URLs with running background tasks that the `warm` command waits for. Each task holds the strong reference to its URL.
     awaited_urls: Mutex<Vec<Weak<str>>>,
 }
@@ -35,7 +35,7 @@ impl Default for PrefetchState {
             tasks: BackgroundTasks::default(),
             fetch_permits: Semaphore::new(MAX_CONCURRENT_LISTS),
             search_permits: Semaphore::new(MAX_CONCURRENT_LISTS),
-            attempts: Mutex::default(),
+            attempts: BoundedTable::default(),
             awaited_urls: Mutex::default(),
         }
     }
@@ -54,18 +54,9 @@ impl PrefetchState {
         key: impl Hash,
         attempt: impl Future<Output = (bool, Duration)>,
     ) -> bool {
-        let shared_attempt = {
-            let attempts = self.attempts.lock();
-            let is_valid = |(attempt, age): &(PrefetchAttempt, Duration)| {
-                attempt.get().is_none_or(|(_, lifetime)| age < lifetime)
-            };
-            let shared_attempt = attempts.get(&key).filter(is_valid).map(|(attempt, _)| attempt);
-            shared_attempt.unwrap_or_else(|| {
-                let new_attempt = PrefetchAttempt::default();
-                attempts.insert(&key, new_attempt.clone());
-                new_attempt
-            })
-        };
+        let shared_attempt = self.attempts.get_or_renew(key, |attempt, age| {
+            attempt.get().is_none_or(|(_, lifetime)| age < *lifetime)
+        });
         shared_attempt.get_or_init(|| attempt).await.0
     }
 
@@ -89,11 +80,11 @@ impl PrefetchState {
 
     /// Records that the attempt with `key` has failed. The failure is remembered for `lifetime`.
     pub(super) fn record_failure(&self, key: impl Hash, lifetime: Duration) {
-        self.attempts.lock().insert(key, Arc::new(OnceCell::new_with(Some((false, lifetime)))));
+        self.attempts.insert(key, Arc::new(OnceCell::new_with(Some((false, lifetime)))));
     }
 
     pub(super) fn has_failed(&self, key: impl Hash) -> bool {
-        let entry = self.attempts.lock().get(key);
+        let entry = self.attempts.get(key);
         entry.is_some_and(|(attempt, age)| {
             attempt.get().is_some_and(|(succeeded, lifetime)| !succeeded && age < *lifetime)
         })

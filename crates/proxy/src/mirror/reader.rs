@@ -57,7 +57,23 @@ pub(super) enum ReadFailure {
     Proxy(#[from] ProxyError),
 }
 
-impl MirrorReader<'_> {
+impl<'a> MirrorReader<'a> {
+    /// Creates a reader with the host and the credentials of a cache request.
+    pub(super) fn for_step(
+        mirrors: &'a Arc<MirrorService>,
+        client_request: &'a ProxyRequest,
+        mirror_request: &'a MirrorRequest,
+    ) -> Self {
+        let credentials = mirror_request.credentials.as_ref();
+        Self {
+            mirrors,
+            client_request,
+            host: mirror_request.host(),
+            credentials,
+            source: &StepSource::Cache,
+        }
+    }
+
     pub(super) fn anonymous(self) -> Self {
         Self { credentials: None, ..self }
     }

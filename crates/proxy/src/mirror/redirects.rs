@@ -1,40 +1,41 @@
-//! [`RedirectCache`]: caches the signed URLs to which a service redirects downloads, so that later range requests skip the redirect.
+//! [`RedirectCache`]: the signed URLs to which a service redirects downloads. One of them serves the `GET` and all slices of a login.
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderValue;
+use straightway_mirrors::StorageForm;
+
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::request::mirrored::MirrorRequest;
 use crate::upstream::LastRedirect;
 
 const MAX_BODIES: usize = 1024;
-/// How long a cached redirect target is reused, unless its server rejects it earlier.
-const REDIRECT_TTL: Duration = Duration::from_mins(10);
+/// How long a link is reused, unless its server rejects it earlier. The hub signs its links for this time.
+const REDIRECT_TTL: Duration = Duration::from_hours(1);
 
-/// Caches the URL to which the service last redirected a download, per body version, path and set of credentials.
+/// Holds the URL to which the service has last redirected a download, for each version of a file and each login.
 #[derive(Debug, Default)]
 pub(super) struct RedirectCache(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 
 impl RedirectCache {
-    /// Returns the cache slot for the URL to which the origin redirects this download. Requests for the same version of a file share the
-    /// slot. Only [`MirrorStep::Body`] requests have a slot, because the content of other URLs may change.
-    pub(super) fn for_body(
+    /// Returns the link's slot for the version with `etag`. If that is a digest, all paths of a blob in its repository share the slot.
+    pub(super) fn slot(
         &self,
         request: &ProxyRequest,
         mirror_request: &MirrorRequest,
-    ) -> Option<Arc<LastRedirect>> {
-        let MirrorStep::Body(_) = mirror_request.step else { return None };
-        let key = (
-            request.route.id(),
-            request.key(),
-            &mirror_request.located.target.key,
-            &mirror_request.credentials,
-        );
-        if let Some((cached_slot, _)) = self.0.get(key).filter(|(_, age)| *age < REDIRECT_TTL) {
-            return Some(cached_slot);
-        }
-        let new_slot = Arc::<LastRedirect>::default();
-        self.0.insert(key, new_slot.clone());
-        Some(new_slot)
+        etag: &HeaderValue,
+        is_digest: bool,
+    ) -> Arc<LastRedirect> {
+        let located = &mirror_request.located;
+        let repository = request
+            .preset()
+            .filter(|_| is_digest && mirror_request.form() == StorageForm::Blob)
+            .and_then(|preset| preset.repository(mirror_request.path()));
+        let file =
+            (&located.root, repository.unwrap_or(mirror_request.key()), &located.place.query, etag);
+        self.0.get_or_renew((request.route.id(), file, &mirror_request.credentials), |_, age| {
+            age < REDIRECT_TTL
+        })
     }
 }

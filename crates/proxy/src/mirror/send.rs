@@ -1,15 +1,19 @@
 //! [`ServiceCall`]: fetches one response from a mirror's service, handling logins, redirects and servers that reject `HEAD`.
 use std::sync::Arc;
 
-use http::header::HOST;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http::header::{CONTENT_LENGTH, HOST, RANGE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use straightway_mirrors::Preset;
 
 use super::centre_probe::{has_passed_node, is_origin_centre, send_and_detect_centre};
 use super::lfs_links::LinkScope;
+use super::member_links::ask_for_link;
+use super::reader::MirrorReader;
 use super::service::MirrorService;
-use super::{former, lfs, seeded};
+use super::{former, keys, lfs, seeded};
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
 use crate::route::{LocatedResource, Target};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{
@@ -62,19 +66,88 @@ impl<'a> ServiceCall<'a> {
         Self { mirrors, client, request, mirror_request, login, revalidates_name: false }
     }
 
-    /// Sends a `GET` for the body. A range request goes directly to the last known redirect target.
+    /// Sends a `GET` for the body, if possible directly to the link that an earlier request has brought.
     pub(super) async fn get(
         &self,
         destination: &RequestDestination,
         request_headers: &HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let request = self.request;
-        let send_to_service = self.send(destination, &Method::GET, request_headers.clone());
-        let shared_redirect = self.mirrors.redirects.for_body(request, self.mirror_request);
-        let redirect = shared_redirect.as_deref().unwrap_or(&request.last_redirect);
+        let body = match &self.mirror_request.step {
+            MirrorStep::Body(body) => Some(body),
+            // The content of other URLs may change, so their links serve only one request.
+            MirrorStep::Name | MirrorStep::Whole => None,
+        };
+        let ask_service = |may_redirect| async move {
+            if may_redirect
+                && let Some(body) = body
+                && let Some(followed) =
+                    Box::pin(self.download_by_new_link(destination, body, request_headers)).await?
+            {
+                return Ok(followed);
+            }
+            self.send(destination, &Method::GET, request_headers.clone()).await
+        };
+        let slot = body.map(|body| {
+            self.mirrors.redirects.slot(
+                request,
+                self.mirror_request,
+                &body.etag,
+                body.digest.is_some(),
+            )
+        });
+        let redirect = slot.as_deref().unwrap_or(&request.last_redirect);
         redirect
-            .send(self.client, &request.route, (&Method::GET, request_headers), send_to_service)
+            .send(self.client, &request.route, (&Method::GET, request_headers), ask_service)
             .await
+    }
+
+    /// Gets a link that can serve all ranges of a blob, and downloads from it. Returns `None` if a plain `GET` has to do.
+    async fn download_by_new_link(
+        &self,
+        destination: &RequestDestination,
+        body: &SharedBodyId,
+        request_headers: &HeaderMap,
+    ) -> Result<Option<FollowedResponse>, OriginError> {
+        let route = &*self.request.route;
+        let path = self.mirror_request.path();
+        if route.has_centre()
+            || route.settings.offline
+            || route.lfs_object(path).is_some()
+            || keys::blob_key(self.mirror_request, body.digest.as_ref()).is_none()
+        {
+            return Ok(None);
+        }
+        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
+        if self.mirrors.members().is_some()
+            && let Some(link) = ask_for_link(reader, path, body, request_headers).await
+            && let Some(followed) = link
+                .download(self.client, route, request_headers)
+                .await
+                .ok_or_log("a member's link has failed")
+        {
+            return Ok(Some(followed));
+        }
+        // The hub may sign a link for the requested range alone, so only its storage gets to see the range.
+        let mut headers = request_headers.clone();
+        let Some(range) =
+            headers.remove(RANGE).filter(|_| route.preset().is_some_and(Preset::is_hub))
+        else {
+            return Ok(None);
+        };
+        let mut followed =
+            match self.follow(destination, None, &Method::HEAD, headers, Some(&range)).await {
+                // Some servers close the connection when they receive a `HEAD`.
+                Err(OriginError::Broken(_)) => return Ok(None),
+                result => result?,
+            };
+        let status = followed.response.status();
+        if status == StatusCode::TOO_MANY_REQUESTS && !followed.is_cross_server {
+            followed.response.headers_mut().insert(CONTENT_LENGTH, 0.into());
+            return Ok(Some(followed));
+        }
+        // A 403 may mean that the link is signed for `HEAD`.
+        Ok((followed.is_cross_server && status != StatusCode::FORBIDDEN).then_some(followed))
     }
 
     /// Fetches a resource's response headers. Tries `HEAD` first, and falls back to `GET` if the server may not support `HEAD`. Without the
@@ -129,7 +202,7 @@ impl<'a> ServiceCall<'a> {
 
     /// Sends the request to the service. For a Git LFS object, first tries a download link that was recently issued for the same
     /// credentials.
-    async fn send(
+    pub(super) async fn send(
         &self,
         destination: &RequestDestination,
         method: &Method,
@@ -145,9 +218,14 @@ impl<'a> ServiceCall<'a> {
             })
             && let Some(link) = links.link(scope, &object, self.revalidates_name)
         {
-            let result =
-                Box::pin(self.follow(destination, Some(&link), method, request_headers.clone()))
-                    .await;
+            let result = Box::pin(self.follow(
+                destination,
+                Some(&link),
+                method,
+                request_headers.clone(),
+                None,
+            ))
+            .await;
             // If the cached link is refused, request a new one. The link may have expired, be single-use, or belong to a backup origin.
             let status = result.as_ref().map(|followed| followed.response.status().as_u16());
             if !matches!(status, Ok(400..=404 | 410) | Err(OriginError::Forbidden(_))) {
@@ -155,16 +233,17 @@ impl<'a> ServiceCall<'a> {
             }
             links.forget(scope, &object);
         }
-        Box::pin(self.follow(destination, None, method, request_headers)).await
+        Box::pin(self.follow(destination, None, method, request_headers, None)).await
     }
 
-    /// Sends the request, logs in if the service requires it, and follows redirects.
+    /// Sends the request, logs in if the service requires it, and follows redirects. For `link_range`, see [`OriginClient::follow`].
     async fn follow(
         &self,
         destination: &RequestDestination,
         lfs_link: Option<&str>,
         method: &Method,
         mut request_headers: HeaderMap,
+        link_range: Option<&HeaderValue>,
     ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
         let via_origin = self.route_via_origin(destination).await;
@@ -213,6 +292,7 @@ impl<'a> ServiceCall<'a> {
                 request_headers,
                 response,
                 RedirectCredentials::Login(&self.login),
+                link_range,
             )
             .await
     }

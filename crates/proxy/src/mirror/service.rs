@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use super::document_reader::DocumentReader;
+use super::early_bodies::EarlyBodies;
 use super::lessons::PrefetchState;
 use super::lfs_links::LfsLinkCache;
 use super::page_spans::PageSpanCache;
@@ -40,6 +41,7 @@ pub(crate) struct MirrorService {
     pub(super) document_reader: DocumentReader,
     pub(super) prefetches: PrefetchState,
     pub(super) lfs_links: LfsLinkCache,
+    pub(super) early_bodies: EarlyBodies,
     pub(super) redirects: RedirectCache,
     pub(crate) index_versions: IndexVersionTracker,
 }
@@ -59,6 +61,7 @@ impl MirrorService {
             recent_results: ResultCaches::default(),
             tables: Tables::default(),
             tokens: TokenCache::default(),
+            early_bodies: EarlyBodies::default(),
             redirects: RedirectCache::default(),
             denials: RevocationDetector::default(),
             document_reader: DocumentReader::new(),

@@ -26,6 +26,7 @@ use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
 use super::hot::{MAX_GENERATED_PAGE_BYTES, MirrorHit, ResponseDependencies};
 use super::keys::{self, select_headers};
+use super::member_links::answer_with_link;
 use super::public_links::use_public_links_buffered;
 use super::pulls::Pull;
 use super::reader::MirrorReader;
@@ -286,6 +287,11 @@ impl<'a> MirrorHandler<'a> {
 
     /// Runs a single cache request for another cluster member. That member assembles the client's response.
     async fn answer_member(&self, step: MirrorStep) -> MirrorResult {
+        if let Some(link) =
+            answer_with_link(self.mirrors, self.client_request, &self.mirror_request)
+        {
+            return Ok(link);
+        }
         let mut headers = self.range_and_conditions(&step);
         headers.extend(select_headers(&self.client_request.headers, &["cache-control"]));
         let mirror_request = MirrorRequest { step, ..self.mirror_request.clone() };
@@ -296,6 +302,7 @@ impl<'a> MirrorHandler<'a> {
     }
 
     async fn run(&self) -> MirrorResult {
+        let _early_body = self.missing_layer().map(|key| self.mirrors.early_bodies.announce(&key));
         let (step, first_response) = self.run_first_step().await?;
         let mut response = match step {
             MirrorStep::Name => self.fetch_named_body(first_response).await?,

@@ -52,7 +52,7 @@ pub(crate) struct FollowedResponse {
     later_redirects: Vec<HeaderMap>,
     /// Whether a redirect has led to another server.
     pub(crate) is_cross_server: bool,
-    /// The final request of the redirect chain, which later range requests can reuse. Set if a redirected `GET` returned a body.
+    /// The final request of the redirect chain, which later range requests can reuse. Set if a redirected request has succeeded.
     pub(super) target: Option<Arc<RedirectTarget>>,
 }
 
@@ -61,8 +61,8 @@ pub(super) struct RedirectTarget {
     pub(super) url: Uri,
     pub(super) headers: HeaderMap,
     pub(super) is_cross_server: bool,
-    redirects: Vec<HeaderMap>,
-    later_redirects: Vec<HeaderMap>,
+    pub(super) redirects: Vec<HeaderMap>,
+    pub(super) later_redirects: Vec<HeaderMap>,
 }
 
 /// Selects which headers and credentials are sent when following redirects.
@@ -133,6 +133,22 @@ impl RedirectTarget {
 }
 
 impl FollowedResponse {
+    /// Returns the response that a `HEAD` would have had.
+    pub(crate) fn to_head(&self) -> Self {
+        let mut response = Response::new(OriginBody::empty());
+        *response.status_mut() = self.response.status();
+        *response.headers_mut() = self.response.headers().clone();
+        *response.extensions_mut() = self.response.extensions().clone();
+        Self {
+            response,
+            url: self.url.clone(),
+            redirects: self.redirects.clone(),
+            later_redirects: self.later_redirects.clone(),
+            is_cross_server: self.is_cross_server,
+            target: self.target.clone(),
+        }
+    }
+
     /// Returns the headers of each response from the first server, including redirects.
     pub(crate) fn first_server_headers(&self) -> impl Iterator<Item = &HeaderMap> {
         self.redirects.iter().chain((!self.is_cross_server).then(|| self.response.headers()))
@@ -145,7 +161,7 @@ impl FollowedResponse {
 }
 
 /// Copies the header values into new allocations, so that they do not keep the connection's whole read buffer alive.
-fn deep_copy_headers(mut headers: HeaderMap) -> HeaderMap {
+pub(super) fn deep_copy_headers(mut headers: HeaderMap) -> HeaderMap {
     for value in headers.values_mut() {
         if let Ok(mut copy) = HeaderValue::from_bytes(value.as_bytes()) {
             copy.set_sensitive(value.is_sensitive());
@@ -221,14 +237,15 @@ impl OriginClient {
     /// Follows redirects, starting at `response`. `method` (`GET` or `HEAD`) and `headers` are from the original request.
     ///
     /// The request's credentials are dropped at the first redirect to another server, and are not restored if a later redirect returns to
-    /// the first server.
+    /// the first server. With `link_range`, the request becomes a `GET` of that range once it has left the first server.
     pub(crate) async fn follow(
         &self,
         route: &Route,
-        method: &Method,
+        mut method: &Method,
         mut headers: HeaderMap,
         mut response: Response<OriginBody>,
         rights: RedirectCredentials<'_>,
+        link_range: Option<&HeaderValue>,
     ) -> Result<FollowedResponse, OriginError> {
         let mut url =
             response.extensions_mut().remove().map(|RequestedUrl(url)| url).unwrap_or_default();
@@ -255,7 +272,7 @@ impl OriginClient {
                 if let Some(backup_marker) = from_backup {
                     response.extensions_mut().insert(backup_marker);
                 }
-                let has_body = method == Method::GET && response.status().is_success();
+                let is_success = response.status().is_success();
                 let target = RedirectTarget {
                     url,
                     headers: deep_copy_headers(headers),
@@ -265,7 +282,7 @@ impl OriginClient {
                 };
                 let followed = target.wrap_response(response);
                 return Ok(FollowedResponse {
-                    target: has_body.then(|| Arc::new(target)),
+                    target: is_success.then(|| Arc::new(target)),
                     ..followed
                 });
             };
@@ -293,6 +310,10 @@ impl OriginClient {
                     .filter(|(name, _)| CROSS_SERVER_HEADERS.contains(&name.as_str()));
                 headers =
                     allowed_headers.map(|(name, value)| (name.clone(), value.clone())).collect();
+                if let Some(range) = link_range {
+                    method = &Method::GET;
+                    headers.insert(RANGE, range.clone());
+                }
             }
             if has_client_certificate(route) && !route.is_origin(&url) && route.is_origin(&next_url)
             {

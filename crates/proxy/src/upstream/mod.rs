@@ -46,7 +46,7 @@ pub(crate) use follow::{
     FollowedResponse, FromTokenService, RedirectCredentials, RequestedUrl, into_head_response,
     refuses_first_byte, set_first_byte_range,
 };
-pub(crate) use last_redirect::LastRedirect;
+pub(crate) use last_redirect::{LastRedirect, ProbedLink};
 pub(crate) use lifetime::{IMMUTABLE_LIFETIME, make_error_private, make_immutable};
 pub use login::ConnectionAuthHandshake;
 pub(crate) use login::uses_connection_auth;

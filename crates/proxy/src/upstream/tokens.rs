@@ -194,7 +194,14 @@ async fn request_token(
     headers.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
     let first_response = client.send_to(route, url, Method::GET, headers.clone(), false).await?;
     let response = client
-        .follow(route, &Method::GET, headers, first_response, RedirectCredentials::OriginalRequest)
+        .follow(
+            route,
+            &Method::GET,
+            headers,
+            first_response,
+            RedirectCredentials::OriginalRequest,
+            None,
+        )
         .await?
         .response;
     let status = response.status();

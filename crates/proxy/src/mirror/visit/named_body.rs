@@ -1,7 +1,7 @@
 //! Fetches the shared body that a name entry points to, and combines the two into the client's response.
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION};
+use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH, LOCATION, RANGE};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::StorageForm;
@@ -9,7 +9,10 @@ use straightway_mirrors::StorageForm;
 use super::response::{as_client, grants_access, join_name_and_body};
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::mirror::early_bodies::WHOLE_RANGE;
 use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::keys::blob_key;
+use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId};
@@ -72,6 +75,25 @@ impl MirrorHandler<'_> {
             }
             name_entry = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
         }
+    }
+
+    /// Returns the cache key of the body, if the path alone shows that this node will have to fetch all of it. A member cannot know that.
+    pub(super) fn missing_layer(&self) -> Option<String> {
+        let client = self.client_request;
+        let digest = self.mirror_request.resource().digest.as_ref()?;
+        let wants_all = client.method == Method::GET
+            && client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
+            && !client.headers.contains_key(IF_NONE_MATCH);
+        if !wants_all
+            || client.preset()?.is_hub()
+            || self.mirrors.members().is_some()
+            || !matches!(self.source, StepSource::Cache)
+        {
+            return None;
+        }
+        blob_key(&self.mirror_request, Some(digest)).filter(|key| {
+            !self.mirrors.in_flight.contains(key) && !self.mirrors.store.may_contain(key)
+        })
     }
 
     /// Fetches the file as an ordinary response, with headers and body in one cache entry. A mirror normally stores the body separately, so
