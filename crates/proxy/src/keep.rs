@@ -11,6 +11,7 @@ use straightway_mirrors::{
 use thiserror::Error;
 
 use crate::error::ProxyError;
+use crate::origin::accounts::mark_as_background;
 use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
@@ -160,6 +161,7 @@ impl KeepablePath {
         Box::pin(async move {
             let mut headers = HeaderMap::new();
             headers.insert(WARM_HEADER, HeaderValue::from_static("1"));
+            mark_as_background(&mut headers);
             let digest_hex = blob_key.and_then(|key| key.rsplit(':').next());
             let etag =
                 digest_hex.and_then(|digest_hex| format!("\"{digest_hex}\"").try_into().ok());

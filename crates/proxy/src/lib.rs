@@ -52,6 +52,7 @@ pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::page_spans::{PageSpan, PageSpanCache};
 pub use mirror::public_links::use_public_links;
 pub use mirror::transfer;
+pub use origin::hidden_failures::HIDDEN_FAILURE_HEADER;
 pub use origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 pub use origin::peers::MEMBER_AUTH_HEADER;
 pub use proxy::Proxy;
@@ -74,6 +75,7 @@ pub use upstream::counters::{
     ORIGIN_LATENCY_BOUNDS_US, OriginCounter, OriginCounters, OriginStats,
 };
 pub use upstream::fault::{OriginFault, Outage};
+pub use upstream::quota::{Quota, retry_after_secs};
 pub use upstream::{
     AllowlistCertVerifier, BucketObject, BucketPage, ConnectionAuthHandshake, OriginBody,
     OriginClient, OriginError, RequestBody, route_tls, tls_config,

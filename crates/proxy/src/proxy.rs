@@ -47,6 +47,7 @@ use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
 use crate::probe::LocalCache;
+use crate::reason::Reason;
 use crate::records::RecordSource;
 use crate::request::ProxyRequest;
 use crate::request::stripe::MISS_EXPECTED_HEADER;
@@ -191,6 +192,10 @@ impl Proxy {
                 Ok(ProxyResponse::no_content(request))
             }
             Err(error) => Err(self.refine_error(request, error)),
+            Ok(mut response) if response.result.reason == Some(Reason::OriginError) => {
+                self.origins.hidden_failures.reveal(request, response.head.headers_mut());
+                Ok(response)
+            }
             result => result,
         }
     }
@@ -478,6 +483,7 @@ impl Proxy {
     /// Adds the per-origin statistics to `totals`, and clears the outages that no longer affect any route.
     pub fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
         self.origins.add_counts_to(totals);
+        self.origins.accounts.add_to(&self.routes.load(), totals);
         crate::origin::outages::classify_outages(&self.routes.load(), totals);
     }
 

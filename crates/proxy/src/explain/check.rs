@@ -106,7 +106,8 @@ pub(crate) async fn check(
     let check_future = async {
         let response = match request.preset() {
             Some(preset) => {
-                let result = mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
+                let result =
+                    mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
                 let head = result.ok_or_log("a warmed response is not found")?.head;
                 (head.status() == StatusCode::OK)
                     .then(|| CheckedResponse::from_headers(head.headers()))?

@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Algorithm, Digest, Resource, Rewrite, StorageForm};
 
 use crate::mirror::service::MirrorService;
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::route::Target;
@@ -27,7 +28,8 @@ pub(super) fn build_request(
     method: Method,
     mut headers: HeaderMap,
 ) -> ProxyRequest {
-    headers.extend(select_headers(&client_request.headers, &["via", WARM_HEADER]));
+    headers
+        .extend(select_headers(&client_request.headers, &["via", WARM_HEADER, BACKGROUND_HEADER]));
     // Send the node's user agent, not the client's. If the origin refused a client's agent, the refusal would remove responses that other
     // clients share.
     headers.insert(USER_AGENT, NODE_USER_AGENT);

@@ -8,6 +8,8 @@ use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Body as _;
 use tokio::time::timeout;
 
+use super::accounts::Accounts;
+use super::hidden_failures::HiddenFailures;
 use super::membership::Membership;
 use super::peers::{Peers, fetch_cached_from_member};
 use super::response::OriginResponse;
@@ -37,6 +39,8 @@ pub(crate) struct OriginService {
     clients: Box<[OriginClient]>,
     /// The cluster that this node is a member of.
     pub(crate) members: Option<Peers>,
+    pub(crate) accounts: Accounts,
+    pub(crate) hidden_failures: HiddenFailures,
 }
 
 /// Where a request goes first.
@@ -51,7 +55,12 @@ pub(crate) enum FirstHop {
 
 impl OriginService {
     pub(crate) fn new(clients: Vec<OriginClient>, cluster: Option<Arc<dyn Membership>>) -> Self {
-        Self { clients: clients.into(), members: cluster.map(Peers::new) }
+        Self {
+            clients: clients.into(),
+            members: cluster.map(Peers::new),
+            accounts: Accounts::default(),
+            hidden_failures: HiddenFailures::default(),
+        }
     }
 
     /// Applies new routes and TLS settings to each thread's HTTP client, and drops outdated pooled connections.
@@ -88,14 +97,25 @@ impl OriginService {
         }
 
         let requested_at = now();
-        let response = match request.origin() {
+        // A mirror's step may need no request, or several, so the mirror charges those itself.
+        let has_account = !request.is_mirror_step()
+            && (request.preset().is_some() || request.route.settings.credentials.is_some());
+        let account = has_account.then(|| {
+            Box::new(self.accounts.of_step(request, outgoing.method(), outgoing.headers()))
+        });
+        let mut response = match request.origin() {
             Some(origin) => origin.send(request, outgoing.into_parts().0).await?,
             None if request.route.settings.changes_caching() => {
                 Box::pin(self.send_with_route_rules(request, outgoing)).await?
             }
             None => self.client_for(request).send(&request.route, outgoing).await?,
         };
-        Ok(OriginResponse::new(request, response, requested_at, None))
+        if let Some(account) = account {
+            account.read(&mut response);
+        }
+        let response = OriginResponse::new(request, response, requested_at, None);
+        self.hidden_failures.note(request, &response.head);
+        Ok(response)
     }
 
     /// Sends a request to the origin, and applies the route's `follow_redirects`, `immutable` and `unkeyed_query` settings to the response.
@@ -151,7 +171,9 @@ impl OriginService {
                 tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
                 None
             })?;
-            Some(OriginResponse::new(request, response, requested_at, Some(owner)))
+            let response = OriginResponse::new(request, response, requested_at, Some(owner));
+            self.hidden_failures.note(request, &response.head);
+            Some(response)
         }
     }
 

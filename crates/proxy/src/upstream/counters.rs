@@ -216,6 +216,10 @@ pub struct OriginStats {
     pub outage: Option<Outage>,
     /// True if the node reached this server through a link or redirect from an origin.
     pub is_linked: bool,
+    /// The seconds until the origin renews a used-up quota, or 0 if it has none.
+    pub quota_wait_secs: u64,
+    /// Whether the origin refuses the `credentials_file` of a route.
+    pub refuses_credentials: bool,
 }
 
 impl OriginStats {

@@ -20,6 +20,7 @@ mod lifetime;
 mod login;
 mod member_pin;
 mod pool;
+pub(crate) mod quota;
 mod reader;
 mod server;
 mod status;
@@ -43,8 +44,8 @@ pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 pub(crate) use follow::{
-    FollowedResponse, FromTokenService, RedirectCredentials, RequestedUrl, into_head_response,
-    refuses_first_byte, set_first_byte_range,
+    FollowedResponse, FromTokenService, RedirectCredentials, RequestedUrl, drain,
+    into_head_response, refuses_first_byte, set_first_byte_range,
 };
 pub(crate) use last_redirect::{LastRedirect, ProbedLink};
 pub(crate) use lifetime::{IMMUTABLE_LIFETIME, make_error_private, make_immutable};
@@ -54,7 +55,7 @@ pub(crate) use member_pin::MemberIdentity;
 pub(crate) use reader::BodyReader;
 pub(crate) use status::{FromBackup, StatusClass, advisory_headers, is_rate_limit};
 pub use tls::{route_tls, tls_config};
-pub(crate) use tokens::{NODE_USER_AGENT, TokenCache, TokenLogin};
+pub(crate) use tokens::{LoginRefused, NODE_USER_AGENT, TokenCache, TokenLogin};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
 pub use verifier::AllowlistCertVerifier;

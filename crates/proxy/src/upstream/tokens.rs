@@ -34,6 +34,10 @@ const MAX_LIFETIME: Duration = Duration::from_mins(5);
 /// Maximum number of authentication challenges answered for one request, including its redirects.
 const MAX_LOGINS: usize = 4;
 
+/// A response extension that means that a token service has refused the credentials.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LoginRefused;
+
 /// Handles registry token authentication for one request, at every server in its redirect chain.
 pub(crate) struct TokenLogin<'a> {
     cache: &'a TokenCache,
@@ -211,6 +215,9 @@ async fn request_token(
         let mut refusal = Response::new(());
         *refusal.status_mut() = if forwards_status { status } else { StatusCode::UNAUTHORIZED };
         *refusal.headers_mut() = advisory_headers(response.headers());
+        if status == StatusCode::UNAUTHORIZED && credentials.is_some() {
+            refusal.extensions_mut().insert(LoginRefused);
+        }
         return Ok(Err(refusal));
     }
     let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();

@@ -42,6 +42,8 @@ pub(crate) enum ReasonKind {
     Index,
     Keep,
     Replicas,
+    Quota,
+    Credentials,
 }
 
 /// One reason why a node is degraded or failing.
@@ -109,7 +111,7 @@ impl HealthStatus {
 
 impl ReasonKind {
     /// All kinds, with their names.
-    pub(crate) const ALL: [(Self, &str); 9] = [
+    pub(crate) const ALL: [(Self, &str); 11] = [
         (Self::Draining, "draining"),
         (Self::Disk, "disk"),
         (Self::Leader, "leader"),
@@ -119,6 +121,8 @@ impl ReasonKind {
         (Self::Index, "index"),
         (Self::Keep, "keep"),
         (Self::Replicas, "replicas"),
+        (Self::Quota, "quota"),
+        (Self::Credentials, "credentials"),
     ];
 }
 
@@ -146,6 +150,7 @@ impl Health {
         }
         health.check_replicas(signs.shortages);
         for stats in signs.origins {
+            health.check_account(stats);
             if let Some(outage) = stats.outage {
                 let status =
                     if outage.stops_route { HealthStatus::Failing } else { HealthStatus::Degraded };
@@ -250,6 +255,24 @@ impl Health {
                 &worst_disk(|stats| stats.index_evictions),
                 &text,
             );
+        }
+    }
+
+    fn check_account(&mut self, stats: &OriginStats) {
+        let origin = &stats.origin;
+        if stats.quota_wait_secs > 0 {
+            let wait = human_duration(Duration::from_secs(stats.quota_wait_secs));
+            let text = format!(
+                "a quota at the origin {origin} is used up, or its rest is left to clients, so warm and repairs wait for {wait}; \
+                 if that recurs, use a login with a larger quota"
+            );
+            self.add(HealthStatus::Degraded, ReasonKind::Quota, origin, &text);
+        }
+        if stats.refuses_credentials {
+            let text = format!(
+                "the origin {origin} refuses the credentials_file of its route; put a valid login into the file, and reload"
+            );
+            self.add(HealthStatus::Degraded, ReasonKind::Credentials, origin, &text);
         }
     }
 

@@ -49,6 +49,8 @@ pub(in crate::admin) const ORIGIN_STATS: &[Stat<OriginStats>] = stats! {
     Counter requests "" "Requests to the origin, including those that got no response." |stats| stats.requests;
     Counter received_bytes "bytes" "Body bytes of its responses." |stats| stats.received_bytes;
     Gauge failing "" "Whether its latest requests have failed; `true` or `false` in JSON." |stats| u64::from(stats.outage.is_some());
+    Gauge quota_wait_seconds "seconds" "Time until the origin renews a used-up quota, or 0." |stats| stats.quota_wait_secs;
+    Gauge credentials_refused "" "1 if the origin refuses the `credentials_file` of a route." |stats| u64::from(stats.refuses_credentials);
 };
 
 /// Errors of one origin, by kind.

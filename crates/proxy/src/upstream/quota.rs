@@ -1,0 +1,91 @@
+//! [`Quota`]: what the headers of a response say about a service's rate limit.
+use std::time::Duration;
+
+use http::header::RETRY_AFTER;
+use http::{HeaderMap, StatusCode};
+use straightway_caching::structured::{members, split};
+use straightway_caching::{Timestamp, date};
+
+/// Maximum time until a quota is assumed to be renewed.
+const MAX_RESET_SECS: u64 = 24 * 3600;
+/// A larger `RateLimit-Reset` is a Unix time, as GitHub and GitLab send it.
+const MIN_UNIX_TIME_SECS: u64 = 1_000_000_000;
+/// The limit that is assumed for a window without one. It is that of Docker Hub.
+const ASSUMED_LIMIT: u64 = 100;
+
+/// The state of a rate limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quota {
+    /// The number of requests that the service still accepts.
+    pub remaining: u64,
+    /// The number of requests in a whole window, if it is stated.
+    pub limit: Option<u64>,
+    /// The time until the service accepts further requests, from a second to a day.
+    pub reset: Duration,
+}
+
+impl Quota {
+    /// Reads the tightest quota of a response. Returns `None` if the headers name no time.
+    pub fn of(status: StatusCode, headers: &HeaderMap, now: Timestamp) -> Option<Self> {
+        let quotas = items(headers, "ratelimit").filter_map(|item| Self::of_item(item, headers));
+        let separate = ["ratelimit", "x-ratelimit"]
+            .map(|prefix| Self::of_separate_headers(prefix, headers, now));
+        let tightest = quotas
+            .chain(separate.into_iter().flatten())
+            .min_by_key(|quota| (quota.remaining, std::cmp::Reverse(quota.reset)));
+        if status != StatusCode::TOO_MANY_REQUESTS {
+            return tightest;
+        }
+        let reset_secs =
+            retry_after_secs(headers, now).or(tightest.map(|quota| quota.reset.as_secs()))?;
+        Some(Self::new(0, tightest.and_then(|quota| quota.limit), reset_secs))
+    }
+
+    fn new(remaining: u64, limit: Option<u64>, reset_secs: u64) -> Self {
+        Self { remaining, limit, reset: Duration::from_secs(reset_secs.clamp(1, MAX_RESET_SECS)) }
+    }
+
+    /// Reads an item such as `"api";r=9;t=60`. The hub's policy has that name in second place: `"fixed window";"api";q=500;w=300`.
+    fn of_item(item: &[u8], headers: &HeaderMap) -> Option<Self> {
+        let name = parts(item).next()?;
+        let policy = items(headers, "ratelimit-policy")
+            .find(|policy| parts(policy).any(|part| part == name));
+        let limit = policy.and_then(|policy| number_after("q=", policy));
+        Some(Self::new(number_after("r=", item)?, limit, number_after("t=", item)?))
+    }
+
+    fn of_separate_headers(prefix: &str, headers: &HeaderMap, now: Timestamp) -> Option<Self> {
+        let item = |suffix| items(headers, &format!("{prefix}-{suffix}")).next();
+        let remaining = item("remaining")?;
+        let limit = item("limit").and_then(|limit| number_after("", limit));
+        let reset_secs = match item("reset").and_then(|reset| number_after("", reset)) {
+            Some(time @ MIN_UNIX_TIME_SECS..) => time.saturating_sub(now.unix_ms() / 1000),
+            Some(secs) => secs,
+            // Docker Hub states only its window, as in `76;w=21600`, so take the time in which it grants one request on average.
+            None => number_after("w=", remaining)? / limit.unwrap_or(ASSUMED_LIMIT).max(1),
+        };
+        Some(Self::new(number_after("", remaining)?, limit, reset_secs))
+    }
+}
+
+/// Reads `Retry-After`, which is a number of seconds or a date.
+pub fn retry_after_secs(headers: &HeaderMap, now: Timestamp) -> Option<u64> {
+    let value = headers.get(RETRY_AFTER)?.as_bytes();
+    let until_date =
+        || Some(date::parse(value, now)?.unix_ms().saturating_sub(now.unix_ms()).div_ceil(1000));
+    number_after("", value).or_else(until_date)
+}
+
+/// The first items of a list. Their number is limited, because each quota is compared with each policy.
+fn items<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    const MAX_ITEMS: usize = 16;
+    headers.get_all(name).into_iter().flat_map(|line| members(line.as_bytes())).take(MAX_ITEMS)
+}
+
+fn parts(item: &[u8]) -> impl Iterator<Item = &[u8]> {
+    split(item, b';').map(<[u8]>::trim_ascii)
+}
+
+fn number_after(prefix: &str, item: &[u8]) -> Option<u64> {
+    parts(item).find_map(|part| str::from_utf8(part).ok()?.strip_prefix(prefix)?.parse().ok())
+}
