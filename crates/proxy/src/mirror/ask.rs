@@ -4,6 +4,7 @@ mod digest;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, ETAG, IF_MODIFIED_SINCE,
@@ -12,16 +13,22 @@ use http::header::{
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use http_body::Body as _;
 use straightway_caching::resolve_reference;
-use straightway_mirrors::{Preset, StorageForm};
+use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
 use super::early_bodies::EarlyBody;
 use super::index::{self, IndexReadError};
+use super::permit::HubAccess;
+use super::reader::MirrorReader;
+use super::resolve::Resolution;
 use super::send::{RequestDestination, ServiceCall};
 use super::{document, fields, former, keys};
+use crate::clock::now_ms;
 use crate::mirror::service::MirrorService;
+use crate::origin::peers::Peers;
 use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
 use crate::request::mirrored::{LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
+use crate::route::LocatedResource;
 use crate::upstream::fields::apply_response_headers;
 use crate::upstream::{
     FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advisory_headers,
@@ -35,6 +42,7 @@ struct MirrorFetch<'a> {
     request: &'a ProxyRequest,
     mirror_request: &'a MirrorRequest,
     preset: &'static dyn Preset,
+    hub_request: Option<&'a HubRequest>,
 }
 
 impl StepOrigin for MirrorService {
@@ -56,38 +64,15 @@ impl StepOrigin for MirrorService {
             if self.is_about_own_model(request).await {
                 return Err(OriginError::ImportedModel);
             }
-            let service_request = MirrorFetch { mirrors: &self, request, mirror_request, preset };
-            let store = &self.store;
-            let sent_at = Instant::now();
-            let mut result = match Box::pin(service_request.run_for_version(method, headers)).await
-            {
-                Ok(response) => Ok(response),
-                Err(IndexReadError::Status(status)) => Ok(status_only_response(status)),
-                Err(IndexReadError::Outage(status, advisory)) => {
-                    let mut response = status_only_response(status);
-                    response.headers_mut().extend(advisory);
-                    Ok(response)
-                }
-                Err(IndexReadError::Error(error)) => Err(error),
+            let hub_request = HubRequest::of(preset, &mirror_request.located.place);
+            let service_request = MirrorFetch {
+                mirrors: &self,
+                request,
+                mirror_request,
+                preset,
+                hub_request: hub_request.as_ref(),
             };
-            if mirror_request.is_private()
-                && store.has_keeps()
-                && let Ok(response) = &mut result
-            {
-                Box::pin(self.denials.detect_revocation(&self.cache, request, sent_at, response))
-                    .await;
-            }
-            let head = result.as_ref().map(|response| (response.status(), response.extensions()));
-            if ResponseVerdict::classify(request, head) == ResponseVerdict::Withdrawn {
-                let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
-                if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
-                    Box::pin(self.invalidate_other_formats(request)).await;
-                }
-                if mirror_request.is_private() {
-                    Box::pin(self.revoke_cached_access(request, mirror_request)).await;
-                }
-            }
-            let mut response = result?;
+            let mut response = Box::pin(service_request.derive_or_fetch(method, headers)).await?;
             // A mirror should serve stale responses in any outage, but the caching rules allow that only for some statuses. Convert the
             // other outage statuses to 502.
             if fields::is_outage(response.status())
@@ -108,7 +93,126 @@ impl StepOrigin for MirrorService {
     }
 }
 
-impl MirrorFetch<'_> {
+impl<'a> MirrorFetch<'a> {
+    fn hub_access(&self) -> Option<HubAccess<'a>> {
+        Some(HubAccess {
+            reader: MirrorReader::for_step(self.mirrors, self.request, self.mirror_request),
+            request: self.hub_request?,
+        })
+    }
+
+    /// Makes the missing entry from those that the node has, or else asks the service.
+    async fn derive_or_fetch(&self, method: Method, headers: HeaderMap) -> OriginResult {
+        let Self { mirrors, request, mirror_request, .. } = *self;
+        // A member that may have missed a purge trusts no stored entry.
+        let may_derive = method == Method::GET
+            && !request.is_offline()
+            && !request.directives().no_cache
+            && mirrors.members().is_none_or(Peers::is_surely_current);
+        let is_stale = headers.contains_key(IF_NONE_MATCH);
+        let mut resolution = Resolution::AsRequested(None);
+        match (self.hub_access().filter(|_| may_derive), &mirror_request.step) {
+            (Some(access), MirrorStep::Name) if !access.validity().ttl.is_zero() => {
+                resolution = access.resolve(mirror_request, is_stale).boxed().await;
+            }
+            (Some(access), MirrorStep::Body(body))
+                if !is_stale
+                    && !headers.contains_key(RANGE)
+                    && !request.directives().only_if_cached =>
+            {
+                if let Some(copy) = access.copy_small_file(body).boxed().await {
+                    return Ok(copy);
+                }
+            }
+            _ => {}
+        }
+        match resolution {
+            Resolution::Derived(name) => Ok(former::name_response(mirrors, request, name).await),
+            Resolution::AtCommit { located, asked_ms } => {
+                self.fetch_and_judge(Some((located, asked_ms)), method, headers).await
+            }
+            Resolution::AsRequested(_branch_guard) => {
+                self.fetch_and_judge(None, method, headers).await
+            }
+        }
+    }
+
+    /// Asks the service. If that refuses the login or has withdrawn the content, ends the access to what is stored.
+    async fn fetch_and_judge(
+        &self,
+        at_commit: Option<(Arc<LocatedResource>, u64)>,
+        method: Method,
+        headers: HeaderMap,
+    ) -> OriginResult {
+        let Self { mirrors, request, mirror_request, .. } = *self;
+        let store = &mirrors.store;
+        let sent_at = Instant::now();
+        let mut result = match Box::pin(self.fetch_resolved(at_commit, method, headers)).await {
+            Ok(response) => Ok(response),
+            Err(IndexReadError::Status(status)) => Ok(status_only_response(status)),
+            Err(IndexReadError::Outage(status, advisory)) => {
+                let mut response = status_only_response(status);
+                response.headers_mut().extend(advisory);
+                Ok(response)
+            }
+            Err(IndexReadError::Error(error)) => Err(error),
+        };
+        if let Some(access) = self.hub_access()
+            && is_refusal(request, &result)
+        {
+            access.note_refusal();
+        }
+        if mirror_request.is_private()
+            && store.has_keeps()
+            && let Ok(response) = &mut result
+        {
+            Box::pin(mirrors.denials.detect_revocation(&mirrors.cache, request, sent_at, response))
+                .await;
+        }
+        let head = result.as_ref().map(|response| (response.status(), response.extensions()));
+        if ResponseVerdict::classify(request, head) == ResponseVerdict::Withdrawn {
+            let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
+            if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
+                Box::pin(mirrors.invalidate_other_formats(request)).await;
+            }
+            if mirror_request.is_private() {
+                Box::pin(mirrors.revoke_cached_access(request, mirror_request)).await;
+            }
+        }
+        result
+    }
+
+    /// Asks for a branch's file at the commit in `at_commit`. Without that, asks for the requested URL, and learns the branch's commit.
+    async fn fetch_resolved(
+        &self,
+        at_commit: Option<(Arc<LocatedResource>, u64)>,
+        method: Method,
+        headers: HeaderMap,
+    ) -> Result<Response<OriginBody>, IndexReadError> {
+        let access =
+            self.hub_access().filter(|_| matches!(self.mirror_request.step, MirrorStep::Name));
+        if let Some((access, (located, asked_ms))) = access.zip(at_commit) {
+            let mirror_request = &MirrorRequest { located, ..self.mirror_request.clone() };
+            let mut name = Box::pin(
+                MirrorFetch { mirror_request, ..*self }.run(method.clone(), headers.clone()),
+            )
+            .await?;
+            // The commit itself may be gone after a forced push.
+            if StatusClass::from_status(name.status()) != StatusClass::Missing
+                || HubRequest::is_absent(name.status(), name.headers())
+            {
+                access.expire_with_branch(&mut name, asked_ms);
+                return Ok(name);
+            }
+        }
+        let asked_ms = now_ms();
+        let response = self.run_for_version(method, headers).await?;
+        if let Some(access) = access {
+            access.note_branch(&response, asked_ms);
+        }
+        Ok(response)
+    }
+
     /// Fetches one specific version of a file. First requests the client's path, which may name a branch. A branch can move between any two
     /// range requests. If the response suggests that it has moved, retries with a path that names the exact version.
     async fn run_for_version(
@@ -184,13 +288,7 @@ impl MirrorFetch<'_> {
             self.remember_link(&followed, &stored_headers, call.revalidates_name);
             self.fetch_moved_tag(&stored_headers, request_etag.as_ref()).await?;
             if request_etag.is_some() {
-                former::embed_headers(
-                    self.mirrors,
-                    self.request,
-                    self.mirror_request,
-                    &mut stored_headers,
-                )
-                .await;
+                former::embed_headers(self.mirrors, self.request, &mut stored_headers).await;
             }
         }
         let FollowedResponse { mut response, url, .. } = followed;
@@ -432,6 +530,15 @@ impl MirrorFetch<'_> {
         }
         Ok(response)
     }
+}
+
+/// Whether a hub has denied the request's login, or hides the repository from it.
+fn is_refusal(request: &ProxyRequest, result: &OriginResult) -> bool {
+    let head = result.as_ref().map(|response| (response.status(), response.extensions()));
+    ResponseVerdict::classify(request, head) == ResponseVerdict::Withdrawn
+        || result.as_ref().is_ok_and(|response| {
+            HubRequest::is_withdrawn(response.status(), response.headers(), request.is_private())
+        })
 }
 
 /// Converts the origin's response head into a name entry (a bodiless response that points to a shared body). The file's length moves to the

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG};
-use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CACHE_STATUS;
 use straightway_mirrors::Digest;
 
@@ -17,19 +17,33 @@ use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId,
     parse_header,
 };
+use crate::upstream::OriginBody;
 
 /// The headers that describe a cached response itself, rather than the file version that it points to.
 const PER_RESPONSE_HEADERS: [HeaderName; 5] =
     [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER_VERSION_HEADER];
+
+/// Answers the request for a name entry with `headers`, which the node has derived without the service.
+pub(super) async fn name_response(
+    mirrors: &Arc<MirrorService>,
+    request: &ProxyRequest,
+    mut headers: HeaderMap,
+) -> Response<OriginBody> {
+    headers.insert(CONTENT_LENGTH, 0.into());
+    Box::pin(embed_headers(mirrors, request, &mut headers)).await;
+    let mut response = Response::new(OriginBody::empty());
+    *response.headers_mut() = headers;
+    response
+}
 
 /// Embeds the headers of a file's previous version in `new_headers`, the headers of its new version. The previous version can then still be
 /// served during an outage. Does nothing if the new version's body is already stored.
 pub(super) async fn embed_headers(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirror_request: &MirrorRequest,
     new_headers: &mut HeaderMap,
 ) {
+    let Some(mirror_request) = request.mirror_request.as_deref() else { return };
     let store = mirrors.store.uncounted();
     let Some(stored) = mirrors.cache.look_up_in(&store, request, false).await.response else {
         return;

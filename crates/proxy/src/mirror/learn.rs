@@ -10,16 +10,20 @@ mod public;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join};
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Digest, FreshnessClass, HubRequest, Preset};
 
-use super::lists::OnMissingPage;
+use super::former;
+use super::hub_documents::OnMissingPage;
+use super::permit::is_large_file;
 use super::reader::{MirrorReader, NodePath, ReadFailure, read_body};
 use super::service::MirrorService;
 use crate::logged::LoggedResult as _;
+use crate::origin::accounts::mark_as_background;
 use crate::origin::verdict::is_withdrawal;
 use crate::records::Revocation;
 use crate::request::mirrored::{
@@ -46,10 +50,12 @@ struct PrefetchJob {
     headers: HeaderMap,
 }
 
-/// A stub origin that always returns these headers. After an image manifest is fetched by tag, the mirror requests it by digest from this
-/// stub. That caches the digest URL without contacting the registry.
+/// Stands in for the service, so that a derived name entry is stored in the same way as a fetched one.
 #[derive(Debug)]
-struct FixedHeadersOrigin(HeaderMap);
+struct DerivedName {
+    mirrors: Arc<MirrorService>,
+    headers: HeaderMap,
+}
 
 impl MirrorService {
     /// Starts background prefetches of the metadata needed to serve this resource during an outage. Call it with the head of each origin
@@ -91,12 +97,13 @@ impl MirrorService {
         }
         let path = path_of(request, mirror_request);
         let step = mirror_request.step.clone();
-        let request = MirrorReader::for_step(self, request, mirror_request).request(
+        let mut request = MirrorReader::for_step(self, request, mirror_request).request(
             &path,
             step,
             Method::GET,
             HeaderMap::new(),
         );
+        mark_as_background(&mut request.headers);
         let mirrors = self.clone();
         let mirror_request = mirror_request.clone();
         let headers = headers.clone();
@@ -159,8 +166,11 @@ impl PrefetchJob {
         if is_name {
             self.cache_under_digest().await;
         }
-        let is_public = has_credentials && Box::pin(self.is_public()).await;
-        // For a public repository, fetch the file list anonymously, so that one copy serves all clients.
+        // For a public repository, fetch the file list anonymously, so that one copy serves all clients. A small public file may be the
+        // README of a gated model, whose anonymous list has no digests.
+        let is_public = has_credentials
+            && (is_name && self.share_if_public_repository().boxed().await
+                || Box::pin(self.is_public()).await && is_large_file(&self.headers));
         if is_name && !(is_public && Box::pin(self.prefetch_file_list(reader.anonymous())).await) {
             Box::pin(self.prefetch_file_list(reader)).await;
         }
@@ -191,18 +201,10 @@ impl PrefetchJob {
                 format!("max-age={}, immutable", IMMUTABLE_LIFETIME.as_secs()),
             );
         }
-        let base_request = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
-        let mirror_request = MirrorRequest { located: path.located, ..self.mirror_request.clone() };
-        let step = (mirror_request, Arc::new(FixedHeadersOrigin(headers)) as _);
-        let target = base_request.target.clone();
-        let headers = base_request.headers.clone();
-        reader
-            .send(base_request.for_mirror(path.path_and_query, target, step, Method::GET, headers))
-            .await
-            .ok_or_log("a manifest cannot be stored under its digest");
+        store_name(reader, path, headers, HeaderMap::new()).await;
     }
 
-    /// Prefetches the file list and the branch information for the requested file's commit. Returns whether the file list is now stored.
+    /// Prefetches the file list and the branch information for the requested file's commit. Returns false if the list is not available.
     async fn prefetch_file_list(&self, reader: MirrorReader<'_>) -> bool {
         let Some((hub_request, commit)) =
             self.hub_request.as_ref().zip(HubRequest::commit_of(&self.headers))
@@ -223,8 +225,8 @@ impl PrefetchJob {
             match reader.search(hub_request, commit, OnMissingPage::Fetch).await {
                 Err(ReadFailure::TooLong) => {
                     let url = self.request.logged_url();
-                    tracing::info!(%url, "the repository has too many files to be listed in an outage");
-                    (false, OVERSIZED_LIST_RETRY_DELAY)
+                    tracing::debug!(%url, "the repository has too many files to prefetch its list");
+                    (true, OVERSIZED_LIST_RETRY_DELAY)
                 }
                 result => (result.is_ok(), self.lifetime()),
             }
@@ -243,6 +245,29 @@ impl PrefetchJob {
         );
         (self.request.route_path(), &located.root, name)
     }
+}
+
+/// Stores `name` as the name entry of `reader` for `path`. `directives` may force that although a fresh entry exists.
+async fn store_name(
+    reader: MirrorReader<'_>,
+    path: NodePath,
+    name: HeaderMap,
+    directives: HeaderMap,
+) {
+    let request = reader.request(&path, MirrorStep::Name, Method::GET, directives);
+    let Some(mirror_request) = request.mirror_request.as_deref().cloned() else { return };
+    let step = (
+        mirror_request,
+        Arc::new(DerivedName { mirrors: reader.mirrors.clone(), headers: name }) as _,
+    );
+    let request = request.for_mirror(
+        path.path_and_query,
+        request.target.clone(),
+        step,
+        Method::GET,
+        request.headers.clone(),
+    );
+    reader.send(request).await.ok_or_log("a derived name entry cannot be stored");
 }
 
 /// Prefetches the hub document that says which commit a branch points to. `file_request` is a request for a file on that branch. `commit`
@@ -295,14 +320,14 @@ fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
     }
 }
 
-impl StepOrigin for FixedHeadersOrigin {
+impl StepOrigin for DerivedName {
     fn send(
         self: Arc<Self>,
-        _request: &ProxyRequest,
+        request: &ProxyRequest,
         _outgoing: request::Parts,
     ) -> BoxFuture<'_, Result<Response<OriginBody>, OriginError>> {
-        let mut response = Response::new(OriginBody::empty());
-        *response.headers_mut() = self.0.clone();
-        Box::pin(std::future::ready(Ok(response)))
+        Box::pin(async move {
+            Ok(former::name_response(&self.mirrors, request, self.headers.clone()).await)
+        })
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct ServiceCall<'a> {
     login: TokenLogin<'a>,
     /// Whether this call revalidates a stored name entry (a bodiless response that points to a shared body).
     pub(super) revalidates_name: bool,
+    /// Whether a redirect that states a file's digest counts as a 200, because only the offer matters.
+    pub(super) stops_at_link: bool,
 }
 
 impl<'a> ServiceCall<'a> {
@@ -63,7 +65,15 @@ impl<'a> ServiceCall<'a> {
             scope,
             credentials,
         );
-        Self { mirrors, client, request, mirror_request, login, revalidates_name: false }
+        Self {
+            mirrors,
+            client,
+            request,
+            mirror_request,
+            login,
+            revalidates_name: false,
+            stops_at_link: false,
+        }
     }
 
     /// Sends a `GET` for the body, if possible directly to the link that an earlier request has brought.
@@ -257,10 +267,19 @@ impl<'a> ServiceCall<'a> {
             _ => None,
         };
         let send = |headers| self.send_once(destination, lfs_link, method, headers);
-        let mut response = self
-            .client
-            .send_with_login(route, (&self.login, external_url), &mut request_headers, send)
-            .await?;
+        let account = self
+            .mirrors
+            .origins
+            .accounts
+            .of_step(self.request, method, &request_headers)
+            .for_range(link_range);
+        let exchange = self.client.send_with_login(
+            route,
+            (&self.login, external_url),
+            &mut request_headers,
+            send,
+        );
+        let mut response = account.send(Box::pin(exchange)).await?;
         // Require that the response came from a Straightway node. A plain registry in place of the upstream mirror ignores the `ns`
         // (registry host) parameter, and would send its own image of the same name.
         if matches!(via_origin, Some(RequestDestination::Origin(_)))
@@ -270,6 +289,15 @@ impl<'a> ServiceCall<'a> {
             let message =
                 "it is for another host, but no node has sent it; let proxies pass on Cache-Status";
             return Err(OriginError::ResponseRejected(message.into()));
+        }
+        if self.stops_at_link
+            && response.status().is_redirection()
+            && route
+                .preset()
+                .and_then(|preset| preset.promised_digest(response.headers()))
+                .is_some()
+        {
+            *response.status_mut() = StatusCode::OK;
         }
         if self.revalidates_name && method == Method::HEAD {
             response = Box::pin(self.skip_redirect_if_cached(response)).await;
@@ -285,16 +313,11 @@ impl<'a> ServiceCall<'a> {
             ))
             .await;
         }
-        self.client
-            .follow(
-                route,
-                method,
-                request_headers,
-                response,
-                RedirectCredentials::Login(&self.login),
-                link_range,
-            )
-            .await
+        let login = RedirectCredentials::Login(&self.login);
+        let mut followed =
+            self.client.follow(route, method, request_headers, response, login, link_range).await?;
+        account.read_redirected(&mut followed);
+        Ok(followed)
     }
 
     /// Rewrites a destination that is an absolute URL, so that the request goes to the route's origin. If the URL already belongs to the

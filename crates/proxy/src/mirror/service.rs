@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use super::document_reader::DocumentReader;
 use super::early_bodies::EarlyBodies;
+use super::hub_facts::HubFacts;
 use super::lessons::PrefetchState;
 use super::lfs_links::LfsLinkCache;
 use super::page_spans::PageSpanCache;
@@ -42,6 +43,7 @@ pub(crate) struct MirrorService {
     pub(super) prefetches: PrefetchState,
     pub(super) lfs_links: LfsLinkCache,
     pub(super) early_bodies: EarlyBodies,
+    pub(super) hub_facts: HubFacts,
     pub(super) redirects: RedirectCache,
     pub(crate) index_versions: IndexVersionTracker,
 }
@@ -62,6 +64,7 @@ impl MirrorService {
             tables: Tables::default(),
             tokens: TokenCache::default(),
             early_bodies: EarlyBodies::default(),
+            hub_facts: HubFacts::default(),
             redirects: RedirectCache::default(),
             denials: RevocationDetector::default(),
             document_reader: DocumentReader::new(),

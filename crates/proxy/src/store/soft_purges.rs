@@ -78,6 +78,11 @@ impl SoftPurges {
         self.update_count.load(Ordering::Acquire)
     }
 
+    /// The time of the latest soft purge, in Unix milliseconds.
+    pub(crate) fn newest_ms(&self) -> u64 {
+        self.newest_ms.load(Ordering::Acquire)
+    }
+
     /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `mutable_url` returns the URL if the
     /// response is a mirror's mutable resource, such as a tag.
     pub(crate) fn stale_copy_if_purged<'a>(

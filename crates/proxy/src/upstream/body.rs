@@ -34,7 +34,8 @@ pub(super) enum BodySource {
     Server(Box<ServerBody>),
     Folder(FileBody),
     Filtered(Box<FilteredBody<OriginBody>>),
-    Empty,
+    /// Bytes that the node already has. They are taken when they are read.
+    Memory(Bytes),
 }
 
 /// A body that comes from a connection.
@@ -81,7 +82,12 @@ impl OriginBody {
 
     /// A body without bytes.
     pub(crate) fn empty() -> Self {
-        Self::new(BodySource::Empty, Arc::default())
+        Self::from_bytes(Bytes::new())
+    }
+
+    /// A body that counts for no origin.
+    pub(crate) fn from_bytes(bytes: Bytes) -> Self {
+        Self::new(BodySource::Memory(bytes), Arc::default())
     }
 
     /// Wraps the body in `filter`. The origin's statistics count the unfiltered bytes.
@@ -94,7 +100,7 @@ impl OriginBody {
         match &self.source {
             BodySource::Server(body) => body.can_detect_truncation,
             BodySource::Filtered(filtered) => filtered.body.can_detect_truncation(),
-            BodySource::Folder(_) | BodySource::Empty => true,
+            BodySource::Folder(_) | BodySource::Memory(_) => true,
         }
     }
 
@@ -259,7 +265,9 @@ impl Body for OriginBody {
             BodySource::Filtered(body) => {
                 ready!(body.poll_next(cx)).transpose().map(|bytes| bytes.map(Frame::data))
             }
-            BodySource::Empty => None,
+            BodySource::Memory(bytes) => {
+                (!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes))))
+            }
         };
         match &frame {
             Some(Ok(frame)) => this.counter.received(frame.data_ref().map_or(0, Bytes::len)),
@@ -278,7 +286,7 @@ impl Body for OriginBody {
             BodySource::Server(body) => body.incoming.is_end_stream(),
             BodySource::Folder(body) => body.is_end_stream(),
             BodySource::Filtered(_) => false,
-            BodySource::Empty => true,
+            BodySource::Memory(bytes) => bytes.is_empty(),
         }
     }
 
@@ -287,7 +295,7 @@ impl Body for OriginBody {
             BodySource::Server(body) => body.incoming.size_hint(),
             BodySource::Folder(body) => body.size_hint(),
             BodySource::Filtered(_) => SizeHint::default(),
-            BodySource::Empty => SizeHint::with_exact(0),
+            BodySource::Memory(bytes) => SizeHint::with_exact(bytes.len() as u64),
         }
     }
 }

@@ -1,23 +1,47 @@
 //! Finds out whether a resource that was fetched with credentials is public.
 //!
-//! An authenticated response is never stored for other users. The node repeats the request without credentials, and stores that response as
-//! for an anonymous client. Each path is checked separately, because even a gated model has a public file list and README.
+//! The node repeats the request without credentials, and stores that response as for an anonymous client. Only the files of a hub need no
+//! request of their own, once their repository is [proved public](crate::mirror::permit).
 use futures_util::StreamExt as _;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
-use http::{HeaderMap, Method, StatusCode};
+use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use sha2::{Digest as _, Sha256};
 use straightway_arrival::BackgroundHasher;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{FreshnessClass, HubRequest, StorageForm};
 
-use super::{MAX_PREFETCH_BYTES, PrefetchJob, path_of};
+use super::{MAX_PREFETCH_BYTES, PrefetchJob, path_of, store_name};
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
+use crate::mirror::permit::HubAccess;
 use crate::mirror::reader::{NodePath, ReadFailure};
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
 impl PrefetchJob {
+    /// Stores the name entry of a hub's file for anonymous clients too, if they may read its commit. Returns whether they may.
+    pub(super) async fn share_if_public_repository(&self) -> bool {
+        let Some(request) = &self.hub_request else { return false };
+        let public = HubAccess { reader: self.reader(), request }.anonymous();
+        let Some(proved_ms) = public.permit(&self.headers, self.reader()).await else {
+            return false;
+        };
+        let path = path_of(&self.request, &self.mirror_request);
+        if !self.is_stored_publicly(&path).await {
+            let asked_ms =
+                public.validity().asked_ms(parse_header(&self.headers, &AGE).unwrap_or(0));
+            let name = public.derive_name(
+                self.headers.clone(),
+                &self.mirror_request,
+                asked_ms.min(proved_ms),
+            );
+            let replace =
+                HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("no-cache"))]);
+            store_name(public.reader, path, name, replace).await;
+        }
+        true
+    }
+
     /// Returns whether the resource can be fetched without credentials. If so, also caches it for anonymous clients. If the service refuses
     /// the anonymous request, the whole repository counts as private for `ttl`, and is not probed again in that time.
     pub(super) async fn is_public(&self) -> bool {

@@ -1,12 +1,15 @@
 //! A node as the mirror of registries and hubs, in front of stand-ins for them.
 mod base_urls;
+mod branches;
 mod catalogue;
+mod costs;
 mod differential;
 mod digests;
 mod documents;
 mod fills;
 mod first_requests;
 mod forms;
+mod gates;
 mod hosts;
 mod hub;
 mod hub_queries;

@@ -2,6 +2,7 @@
 use std::io;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
 use straightway_testing::origin::Hold;
 use straightway_testing::wait_until;
 use tempfile::TempDir;
@@ -56,6 +57,19 @@ impl Mirror {
         std::fs::write(self.dir.path().join("mirror.toml"), routes).unwrap();
         let mut admin = Client::connect(self.node.admin).unwrap();
         assert_eq!(admin.request("POST", "/api/config", &[], None).unwrap().status, 200);
+    }
+
+    /// Makes the responses under a prefix of keys stale, and ends what the node has learned about branches and rights.
+    pub(super) fn expire(&self, prefix: &str) {
+        let purge = if prefix.is_empty() {
+            json!({ "all": true, "soft": true })
+        } else {
+            json!({ "prefix": prefix, "soft": true })
+        };
+        let mut admin = Client::connect(self.node.admin).unwrap();
+        let answer =
+            admin.request("POST", "/api/purge", &[], Some(purge.to_string().as_bytes())).unwrap();
+        assert!(answer.status < 300, "{}", String::from_utf8_lossy(&answer.body));
     }
 
     pub(super) fn kill_and_start(&mut self) {

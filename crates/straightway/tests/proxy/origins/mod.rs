@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
 mod front;
 pub mod kinds;
+pub mod public_hub;
 pub mod publisher;
 pub mod pulls;
 pub mod releases;

@@ -1,0 +1,81 @@
+//! A hub's branch is resolved once for each lifetime, and its files are then those of that commit.
+use straightway_testing::wait_until;
+
+use super::costs::mirror_of;
+use super::node::Mirror;
+use crate::origins::public_hub::PublicHub;
+
+fn push(hub: &PublicHub, version: &str) {
+    hub.push(
+        "m",
+        ["a.json", "b.bin", "c.bin"]
+            .map(|file| (file.to_owned(), format!("{version} {file}").into())),
+    );
+}
+
+fn version_of(mirror: &Mirror, file: &str) -> String {
+    mirror
+        .text(&format!("/huggingface/org/m/resolve/main/{file}"), &[])
+        .replace(file, "")
+        .trim()
+        .to_owned()
+}
+
+#[test]
+fn a_push_between_two_files_mixes_no_commits_until_something_shows_it() {
+    let events: [fn(&Mirror, &PublicHub); 4] = [
+        |mirror, _| drop(mirror.request("PURGE", "/huggingface/org/m/resolve/main/a.json", &[])),
+        |mirror, _| mirror.expire(""),
+        |mirror, hub| {
+            let description = "/huggingface/api/models/org/m/revision/main";
+            wait_until("the first description is older", || {
+                mirror.get(description, &[]).header("age") != Some("0")
+            });
+            assert_eq!(
+                hub.cost_of(|| drop(mirror.text("/huggingface/api/models/org/m", &[]))),
+                (0, 0)
+            );
+        },
+        // A forced push.
+        |_, hub| hub.edit("m", |model| model.commits[0].clear()),
+    ];
+    for (number, event) in events.into_iter().enumerate() {
+        let hub = PublicHub::start();
+        let mirror = mirror_of(&hub, "huggingface");
+        push(&hub, "old");
+        assert_eq!(version_of(&mirror, "a.json"), "old");
+        push(&hub, "new");
+        assert_eq!(version_of(&mirror, "b.bin"), "old");
+        event(&mirror, &hub);
+        assert_eq!(version_of(&mirror, "c.bin"), "new", "{number}");
+    }
+}
+
+#[test]
+fn entries_that_are_derived_from_each_other_still_expire() {
+    let hub = PublicHub::start();
+    let mirror = Mirror::start(&(hub.route("huggingface") + "ttl = '3s'\n"), &["--size", "64MiB"]);
+    push(&hub, "old");
+    let gated = hub.push("gated", [("a.bin".to_owned(), "secret".into())]);
+    hub.edit("gated", |model| model.readers = Some(vec!["ann"]));
+    let state = || {
+        let status = |revision| {
+            mirror
+                .get(
+                    &format!("/huggingface/org/gated/resolve/{revision}/a.bin"),
+                    &["authorization: Bearer ann"],
+                )
+                .status
+        };
+        (
+            ["a.json", "b.bin"].map(|file| version_of(&mirror, file)).join(" "),
+            ["main", &gated].map(status),
+        )
+    };
+    assert_eq!(state(), ("old old".into(), [200; 2]));
+    push(&hub, "new");
+    hub.edit("gated", |model| model.readers = Some(Vec::new()));
+    wait_until("the branch has moved and the right has ended", || {
+        state() == ("new new".into(), [403; 2])
+    });
+}
