@@ -9,14 +9,14 @@ use super::retry::RetryState;
 use super::selection::FileSelection;
 
 /// Maximum number of bucket objects listed under one path.
-const MAX_OBJECTS: usize = 100_000;
+const MAX_OBJECTS: usize = 1_000_000;
 /// Maximum number of pages in a bucket listing. The object limit alone would not stop an endless series of empty pages.
 const MAX_PAGES: usize = 2_000;
 
 /// Lists the bucket objects under `folder` that match `selection`. Returns `None` if the path is not routed to a bucket.
 pub(super) async fn list(
     requests: WarmClient<'_>,
-    retries: &RetryState,
+    retries: &RetryState<'_>,
     folder: &str,
     selection: &FileSelection,
 ) -> Result<Option<Vec<WantedResponse>>, WarmError> {

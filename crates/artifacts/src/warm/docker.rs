@@ -178,7 +178,9 @@ async fn fetch_top_manifest(
         // Hub itself.
         Err(error) if error.is_absent() && !name.repository.contains('/') => {
             name.repository.insert_str(0, "library/");
-            lister.fetch_document(lister.build_get(path(&name.repository))).await.map_err(|_| error)
+            let result = lister.fetch_document(lister.build_get(path(&name.repository))).await;
+            result
+                .map_err(|second_error| if second_error.is_absent() { error } else { second_error })
         }
         result => result,
     }

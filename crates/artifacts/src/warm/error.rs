@@ -75,6 +75,16 @@ impl WarmError {
         matches!(self, Self::Refused { status, .. } if status.is_client_error())
     }
 
+    /// Whether a rate limit has refused the request.
+    pub(super) fn is_over_quota(&self) -> bool {
+        matches!(self, Self::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. })
+    }
+
+    /// Whether the node has refused a keep because it lacks one of its responses. The admin API says so only in words.
+    pub(super) fn is_about_missing_file(&self) -> bool {
+        matches!(self, Self::KeepRequestFailed(cause) if cause.to_string().contains("was stored and is gone"))
+    }
+
     /// Whether no further request can succeed, for any target.
     pub(super) fn is_fatal(&self) -> bool {
         matches!(self, Self::NodeUnreachable(_) | Self::Stopped)

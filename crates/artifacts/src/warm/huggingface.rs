@@ -10,10 +10,11 @@ use super::requests::{ClientRequest, next_link};
 use super::selection::FileSelection;
 use crate::needs::is_configuration;
 
-/// Maximum number of pages per list of files. The hub puts 1,000 entries on each.
-const MAX_PAGES: usize = 1000;
-/// Maximum number of files per repository.
-const MAX_FILES: usize = 1_000_000;
+/// Maximum number of files and folders per repository.
+const MAX_ENTRIES: usize = 2_000_000;
+/// A list may have this number of pages, and one more for every [`MIN_ENTRIES_PER_PAGE`] entries. That ends a series of empty pages.
+const SPARE_PAGES: usize = 1000;
+const MIN_ENTRIES_PER_PAGE: usize = 10;
 
 #[derive(Deserialize)]
 struct Info {
@@ -102,12 +103,16 @@ async fn fetch_entries(
     mut page_path: String,
 ) -> Result<Vec<Entry>, WarmError> {
     let mut files = Vec::new();
-    for _ in 0..MAX_PAGES {
+    let mut entry_count = 0;
+    for page_count in 1.. {
         let listing = lister.fetch_document(lister.build_get(page_path.clone())).await?;
-        files
-            .extend(listing.json::<Vec<Entry>>()?.into_iter().filter(|entry| entry.kind == "file"));
+        let entries = listing.json::<Vec<Entry>>()?;
+        entry_count += entries.len();
+        files.extend(entries.into_iter().filter(|entry| entry.kind == "file"));
         let Some(link) = next_link(&listing.headers) else { return Ok(files) };
-        if files.len() > MAX_FILES {
+        if entry_count > MAX_ENTRIES
+            || page_count >= SPARE_PAGES + entry_count / MIN_ENTRIES_PER_PAGE
+        {
             break;
         }
         // The next page is requested with the user's credentials, so the link must stay within this mirror's API.

@@ -1,4 +1,6 @@
 //! [`TargetLister`]: fetches the metadata of one `warm` target, and collects the responses that its clients need.
+use std::time::Duration;
+
 use http::{HeaderMap, HeaderValue};
 use serde::de::DeserializeOwned;
 use straightway_mirrors::Digest;
@@ -33,6 +35,8 @@ pub struct WarmOptions {
     pub registry_login: Option<HeaderValue>,
     /// Maximum number of concurrent requests.
     pub jobs: usize,
+    /// The limit of each wait for the service. `None` means 15 minutes.
+    pub max_wait: Option<Duration>,
 }
 
 /// A response that the node is to store.
@@ -65,7 +69,7 @@ pub(super) struct FetchedDocument {
 /// Queries a mirror to find the responses that must be cached for one `warm` target.
 pub(super) struct TargetLister<'a> {
     pub(super) requests: WarmClient<'a>,
-    pub(super) retries: &'a RetryState,
+    pub(super) retries: &'a RetryState<'a>,
     pub(super) options: &'a WarmOptions,
     /// The path of the mirror, which ends with a slash.
     pub(super) mirror_path: &'a str,
@@ -149,7 +153,8 @@ impl TargetLister<'_> {
             bytes.extend_from_slice(chunk);
             Ok(())
         };
-        let (receipt, headers) = self.requests.open(request).await?.read(append_chunk).await?;
+        let (receipt, headers) =
+            self.retries.open(self.requests, request).await?.read(append_chunk).await?;
         let path = receipt.request.path.clone();
         Ok((receipt, FetchedDocument { path, headers, bytes }))
     }

@@ -10,6 +10,7 @@ mod keeper;
 mod listing;
 mod locked;
 mod npm;
+mod observer;
 mod platform;
 mod pypi;
 mod requests;
@@ -24,6 +25,7 @@ mod warming;
 pub use self::error::{WarmError, display_path};
 pub use self::keeper::{KeepDuration, KeepListFuture, Keeper};
 pub use self::listing::WarmOptions;
+pub use self::observer::WarmObserver;
 pub use self::platform::Platform;
 pub use self::selection::{FilePattern, FileSelection};
 pub use self::summary::WarmSummary;
@@ -32,4 +34,4 @@ pub use self::transport::{
     BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, TRANSIENT_HEADER,
     Transport,
 };
-pub use self::warming::{WarmObserver, WarmRun};
+pub use self::warming::WarmRun;

@@ -1,25 +1,27 @@
 //! The requests of `warm`, and what their answers say about the cache.
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::StreamExt as _;
 use http::header::{
-    ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, ETAG, LINK, LOCATION, RETRY_AFTER,
-    USER_AGENT,
+    ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LINK, LOCATION,
+    RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use straightway_caching::{CACHE_STATUS, resolve_reference};
+use straightway_caching::{CACHE_STATUS, Timestamp, resolve_reference};
 use straightway_mirrors::Preset;
 use straightway_proxy::explain::{
     CHECK_COMMAND, CheckReport, CheckedResponse, EXPLAIN_HEADER, WITH_SIZES_HEADER,
 };
 use straightway_proxy::extent::is_partial;
-use straightway_proxy::{BucketPage, Reason, WARM_FOR_ANY_HOST, WARM_HEADER};
+use straightway_proxy::{
+    BucketPage, HIDDEN_FAILURE_HEADER, Reason, WARM_FOR_ANY_HOST, WARM_HEADER, retry_after_secs,
+};
 
 use super::error::{WarmError, display_path};
-use super::retry::retry_after;
 use super::transport::{
-    BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, Transport,
+    BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, TRANSIENT_HEADER,
+    Transport,
 };
 
 /// Maximum number of bytes read from an error response or a cache check report.
@@ -121,6 +123,19 @@ impl OpenResponse {
         header_str(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
     }
 
+    /// The service's failure, if the node has answered in its place.
+    pub(super) fn hidden_failure(&self) -> Option<WarmError> {
+        let (status, wait_secs) =
+            header_str(self.reply.headers(), HIDDEN_FAILURE_HEADER)?.split_once(' ')?;
+        let status = status.parse().ok()?;
+        Some(WarmError::Refused {
+            path: display_path(&self.request.path),
+            status,
+            detail: cause_of_wait(status).to_owned(),
+            retry_after: Some(Duration::from_secs(wait_secs.parse().ok()?)),
+        })
+    }
+
     /// Reads the body, passing each chunk to `on_chunk`. Returns a summary of the response and its headers.
     pub(super) async fn read(
         self,
@@ -159,7 +174,7 @@ impl WarmClient<'_> {
             let link =
                 header_str(reply.headers(), LOCATION).filter(|_| reply.status().is_redirection());
             let Some(next_path) = link.map(|link| self.resolve_link(&request.path, link)) else {
-                return Err(error_from_reply(self.0, path, reply).await);
+                return Err(error_from_reply(self.0, path, request.login.is_some(), reply).await);
             };
             request.path = next_path.ok_or_else(|| {
                 let reason =
@@ -205,7 +220,7 @@ impl WarmClient<'_> {
                         "cannot be checked; let OPTIONS requests reach the node",
                     )
                 }),
-            _ => Err(error_from_reply(self.0, path, reply).await),
+            _ => Err(error_from_reply(self.0, path, request.login.is_some(), reply).await),
         }
     }
 
@@ -231,7 +246,7 @@ impl WarmClient<'_> {
                 let reason = "cannot be listed; let OPTIONS requests reach the node";
                 page.map(Some).map_err(|_| WarmError::unusable(folder, reason))
             }
-            _ => Err(error_from_reply(self.0, folder, reply).await),
+            _ => Err(error_from_reply(self.0, folder, false, reply).await),
         }
     }
 
@@ -301,16 +316,74 @@ async fn read_body(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
     bytes
 }
 
-async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmError {
+/// Says why a service answers with this transient status.
+pub(super) fn cause_of_wait(status: StatusCode) -> &'static str {
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        "the service's quota is used up"
+    } else {
+        "the service is unavailable"
+    }
+}
+
+/// Returns the minimum delay before retrying after this response, or `None` if the error is not transient.
+pub(super) fn retry_after(
+    status: StatusCode,
+    headers: &HeaderMap,
+    now: Timestamp,
+) -> Option<Duration> {
+    let is_node_error =
+        headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/problem+json");
+    let is_transient = match status.as_u16() {
+        // Retry only an upstream 429, which has a `Cache-Status` header. `send` has already retried any 429 from the node's own rate limit.
+        429 => headers.contains_key(CACHE_STATUS),
+        408 | 503 => true,
+        500 | 502 | 504 | 520..=524 => !is_node_error || headers.contains_key(TRANSIENT_HEADER),
+        _ => false,
+    };
+    is_transient.then(|| Duration::from_secs(retry_after_secs(headers, now).unwrap_or(0)))
+}
+
+/// The advice after a 401 or 403. It does not ask for a login that the user has given.
+fn login_advice(headers: &HeaderMap, has_login: bool, has_node_token: bool) -> &'static str {
+    let wants_node_token = header_str(headers, WWW_AUTHENTICATE)
+        .is_some_and(|line| line.ends_with(" realm=\"straightway\""));
+    match () {
+        () if wants_node_token && headers.contains_key(CACHE_STATUS) => {
+            "the origin is another node; check its token in the mirror's credentials_file"
+        }
+        () if wants_node_token && has_node_token => {
+            "the node refuses the token of --token-file for this path"
+        }
+        () if wants_node_token => "this path of the node is private, so add --token-file",
+        () if has_login && has_node_token => {
+            "check the name, and that the login has access. At a private path, the node's token takes the place of your login, so the mirror needs it in credentials_file"
+        }
+        () if has_login => "check the name, and that your login is valid and has access",
+        () => {
+            "check the name, and the login: HF_TOKEN for a model, --login-file for an image, or the mirror's credentials_file for either"
+        }
+    }
+}
+
+async fn error_from_reply(
+    node: &dyn Transport,
+    path: &str,
+    has_login: bool,
+    reply: NodeReply,
+) -> WarmError {
     let status = reply.status();
-    let retry_after = retry_after(status, reply.headers(), SystemTime::now());
-    let hub_message = header_str(reply.headers(), "x-error-message").map(str::to_owned);
+    let now = Timestamp::from_unix_ms(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 1000);
+    let retry_after = retry_after(status, reply.headers(), now);
+    let login_advice = login_advice(reply.headers(), has_login, node.has_node_token());
+    // The node gives a 429 without a message the text for an outage.
+    let hub_message = header_str(reply.headers(), "x-error-message")
+        .filter(|_| status != StatusCode::TOO_MANY_REQUESTS)
+        .map(str::to_owned);
     let body_message = node
         .detail_of(status, &String::from_utf8_lossy(&read_body(reply, MAX_MESSAGE_BYTES).await));
     let advice = match status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            "check the name, and the login: HF_TOKEN for a model, --login-file for an image, the mirror's credentials_file for either, --token-file for a private path of the node"
-        }
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => login_advice,
+        StatusCode::TOO_MANY_REQUESTS if retry_after.is_some() => cause_of_wait(status),
         StatusCode::NOT_FOUND => "check the name, and that the node has a mirror or a route for it",
         StatusCode::METHOD_NOT_ALLOWED => "a proxy in front of the node must pass on OPTIONS",
         _ => "the node's log may say more",

@@ -1,104 +1,221 @@
-//! [`RetryState`]: repeats a request after a transient error.
+//! [`RetryState`]: repeats a request after a transient error, and waits out a quota.
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, StatusCode};
-use straightway_caching::CACHE_STATUS;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::error::WarmError;
-use super::transport::TRANSIENT_HEADER;
+use super::observer::WarmObserver;
+use super::requests::{ClientRequest, OpenResponse, WarmClient, cause_of_wait};
 
 /// The backoff before each retry, in milliseconds. Up to 25% of random jitter is added, so that concurrent requests do not retry in
 /// lockstep.
 const BACKOFFS_MS: [u64; 3] = [100, 400, 1600];
-/// Maximum `Retry-After` delay. If a response asks for a longer delay, the request is not retried.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
+const DEFAULT_MAX_WAIT: Duration = Duration::from_mins(15);
+/// The precision of `Retry-After`. A server that is briefly busy asks for this delay, which is no longer than a backoff.
+const SHORT_DELAY: Duration = Duration::from_secs(1);
 /// Number of consecutive requests that must exhaust their retries before the service is considered down. Retries are then disabled until a
 /// request succeeds.
 const MAX_EXHAUSTED_REQUESTS: usize = 4;
 
 /// The retry state shared by all requests of one `warm` run.
-#[derive(Default)]
-pub(super) struct RetryState {
+pub(super) struct RetryState<'a> {
+    max_wait: Duration,
+    observer: &'a dyn WarmObserver,
     exhausted_requests: AtomicUsize,
+    successes: AtomicUsize,
+    /// When the latest wait that the observer knows of ends.
+    announced_until: Mutex<Option<Instant>>,
+    /// The first failure that has outlasted its retries behind a stored answer. The run then accepts all such answers at once.
+    hidden_failure: Mutex<Option<WarmError>>,
 }
 
-impl RetryState {
+/// The failed attempts of one request.
+#[derive(Default)]
+struct FailedAttempts {
+    /// The number of retries, not counting those after a wait for a quota.
+    retry_count: usize,
+    /// The run's number of successes at the last wait for a quota.
+    successes: usize,
+    /// The number and the total time of the waits for a quota since any request has succeeded.
+    wait_count: usize,
+    waited: Duration,
+}
+
+impl<'a> RetryState<'a> {
+    pub(super) fn new(max_wait: Option<Duration>, observer: &'a dyn WarmObserver) -> Self {
+        Self {
+            max_wait: max_wait.unwrap_or(DEFAULT_MAX_WAIT),
+            observer,
+            exhausted_requests: AtomicUsize::default(),
+            successes: AtomicUsize::default(),
+            announced_until: Mutex::default(),
+            hidden_failure: Mutex::default(),
+        }
+    }
+
     pub(super) async fn run<T, F: Future<Output = Result<T, WarmError>>>(
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, WarmError> {
-        let mut retry_count = 0;
+        let mut attempts = FailedAttempts::default();
         loop {
-            let result = attempt().await;
-            let Some(delay) = self.next_delay(result.as_ref().err(), retry_count) else {
-                return result;
+            let error = match attempt().await {
+                Ok(value) => {
+                    self.note_success();
+                    return Ok(value);
+                }
+                Err(error) => error,
             };
-            tokio::time::sleep(delay).await;
-            retry_count += 1;
+            let Some(delay) = self.next_delay(&error, &mut attempts) else {
+                return Err(self.with_advice(error));
+            };
+            self.sleep(delay, &error).await;
         }
     }
 
-    /// Returns the delay before the next attempt, given that `retry_count` retries have been made. Returns `None` if the request succeeded
-    /// or should not be retried.
-    fn next_delay(&self, error: Option<&WarmError>, retry_count: usize) -> Option<Duration> {
+    /// Sends a request, and repeats it while the node hides a failure of the service. Such an answer may be outdated, and a substitute
+    /// is not stored. It is accepted in the end, so that stored artifacts can be kept during an outage.
+    pub(super) async fn open(
+        &self,
+        requests: WarmClient<'_>,
+        request: &ClientRequest,
+    ) -> Result<OpenResponse, WarmError> {
+        let mut attempts = FailedAttempts::default();
+        loop {
+            let response = requests.open(request).await?;
+            let failure =
+                response.hidden_failure().filter(|_| self.hidden_failure.lock().is_none());
+            let Some(failure) = failure else { return Ok(response) };
+            let Some(delay) = self.next_delay(&failure, &mut attempts) else {
+                self.observer.warn(&format!(
+                    "{failure}, so warm goes on with stored answers, which may be outdated"
+                ));
+                *self.hidden_failure.lock() = Some(self.with_advice(failure));
+                return Ok(response);
+            };
+            drop(response);
+            self.sleep(delay, &failure).await;
+        }
+    }
+
+    pub(super) fn take_hidden_failure(&self) -> Option<WarmError> {
+        self.hidden_failure.lock().take()
+    }
+
+    fn note_success(&self) {
+        self.exhausted_requests.store(0, Relaxed);
+        self.successes.fetch_add(1, Relaxed);
+    }
+
+    /// Returns the delay before the next attempt, or `None` if the request should not be retried.
+    fn next_delay(&self, error: &WarmError, attempts: &mut FailedAttempts) -> Option<Duration> {
         let requested_delay = match error {
-            Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,
+            WarmError::Refused { retry_after, .. } => (*retry_after)?,
             // Retry a truncated body only once. A digest mismatch also truncates the body, and each attempt would then download the whole
             // file again.
-            Some(WarmError::IncompleteResponse { .. }) if retry_count == 0 => Duration::ZERO,
-            Some(_) => return None,
-            None => {
-                self.exhausted_requests.store(0, Relaxed);
+            WarmError::IncompleteResponse { .. } if attempts.retry_count == 0 => Duration::ZERO,
+            _ => return None,
+        };
+        if self.exhausted_requests.load(Relaxed) >= MAX_EXHAUSTED_REQUESTS {
+            return None;
+        }
+        let delay = if error.is_over_quota() && !requested_delay.is_zero() {
+            if requested_delay > self.max_wait {
                 return None;
             }
+            attempts.add_wait(requested_delay, self.successes.load(Relaxed), self.max_wait)
+        } else {
+            if requested_delay > self.max_wait.max(SHORT_DELAY) {
+                return None;
+            }
+            attempts.add_retry().map(|backoff| backoff.max(requested_delay))
         };
-        let Some(backoff_ms) = BACKOFFS_MS.get(retry_count) else {
-            self.exhausted_requests.fetch_add(1, Relaxed);
-            return None;
-        };
-        let backoff = Duration::from_millis(
-            backoff_ms + getrandom::u64().unwrap_or_default() % (backoff_ms / 4),
-        );
-        (requested_delay <= MAX_RETRY_AFTER
-            && self.exhausted_requests.load(Relaxed) < MAX_EXHAUSTED_REQUESTS)
-            .then(|| backoff.max(requested_delay))
+        self.exhausted_requests.fetch_add(usize::from(delay.is_none()), Relaxed);
+        delay
+    }
+
+    /// Sleeps before a retry. Concurrent requests meet the same quota, so the observer learns only of the first one.
+    async fn sleep(&self, delay: Duration, error: &WarmError) {
+        if let WarmError::Refused { status, retry_after: Some(requested_delay), .. } = error
+            && *requested_delay >= SHORT_DELAY
+        {
+            let now = Instant::now();
+            let mut announced_until = self.announced_until.lock();
+            let announced =
+                announced_until.map_or(Duration::ZERO, |end| end.saturating_duration_since(now));
+            if announced.is_zero() || delay > announced + 2 * SHORT_DELAY {
+                *announced_until = now.checked_add(delay);
+                self.observer.wait(delay, cause_of_wait(*status));
+            }
+        }
+        tokio::time::sleep(delay).await;
+    }
+
+    fn with_advice(&self, mut error: WarmError) -> WarmError {
+        let is_over_quota = error.is_over_quota();
+        if let WarmError::Refused { detail, retry_after: Some(delay), .. } = &mut error
+            && !delay.is_zero()
+            && (is_over_quota || *delay > self.max_wait)
+        {
+            *detail = format!(
+                "{detail}; repeat the command in {} s to fetch the rest, or raise --max-wait",
+                delay.as_secs()
+            );
+        }
+        error
     }
 }
 
-/// Returns the minimum delay before retrying after this response, or `None` if the error is not transient.
-pub(super) fn retry_after(
-    status: StatusCode,
-    headers: &HeaderMap,
-    now: SystemTime,
-) -> Option<Duration> {
-    let is_node_error =
-        headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/problem+json");
-    let is_transient = match status.as_u16() {
-        // Retry only an upstream 429, which has a `Cache-Status` header. `send` has already retried any 429 from the node's own rate limit.
-        429 => headers.contains_key(CACHE_STATUS),
-        408 | 503 => true,
-        500 | 502 | 504 | 520..=524 => !is_node_error || headers.contains_key(TRANSIENT_HEADER),
-        _ => false,
-    };
-    let requested_delay =
-        headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).and_then(|text| {
-            let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
-            text.parse().ok().map(Duration::from_secs).or_else(until_date)
-        });
-    is_transient.then(|| requested_delay.unwrap_or_default())
+impl FailedAttempts {
+    /// Returns the next backoff, unless the retries are used up.
+    fn add_retry(&mut self) -> Option<Duration> {
+        let backoff_ms = BACKOFFS_MS.get(self.retry_count)?;
+        self.retry_count += 1;
+        Some(Duration::from_millis(
+            backoff_ms + getrandom::u64().unwrap_or_default() % (backoff_ms / 4),
+        ))
+    }
+
+    /// Returns `delay`, unless several waits have together passed `max_wait` without any success of the run.
+    fn add_wait(
+        &mut self,
+        delay: Duration,
+        successes: usize,
+        max_wait: Duration,
+    ) -> Option<Duration> {
+        if self.successes != successes {
+            *self = Self { retry_count: self.retry_count, successes, ..Self::default() };
+        }
+        self.wait_count += 1;
+        self.waited = self.waited.saturating_add(delay);
+        (self.wait_count <= BACKOFFS_MS.len() || self.waited <= max_wait).then_some(delay)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use http::{HeaderMap, StatusCode};
+    use straightway_caching::Timestamp;
+
     use super::*;
+    use crate::warm::requests::retry_after;
+
+    struct Silent;
+
+    impl WarmObserver for Silent {
+        fn begin(&self, _: usize, _: Option<u64>) {}
+        fn advance(&self, _: u64) {}
+        fn fail(&self, _: &WarmError) {}
+        fn warn(&self, _: &str) {}
+    }
 
     fn refusal(status: u16, name: &'static str, value: &str) -> WarmError {
         let status = StatusCode::from_u16(status).unwrap();
         let mut headers = HeaderMap::new();
         headers.insert(name, value.parse().unwrap());
-        let retry_after = retry_after(status, &headers, SystemTime::UNIX_EPOCH);
+        let retry_after = retry_after(status, &headers, Timestamp::from_unix_ms(0));
         WarmError::Refused { path: String::new(), status, detail: String::new(), retry_after }
     }
 
@@ -112,17 +229,22 @@ mod tests {
             (404, "retry-after", "1", None),
             (504, "content-type", "application/problem+json", None),
         ] {
-            let pause = RetryState::default().next_delay(Some(&refusal(status, name, value)), 0);
+            let pause = RetryState::new(None, &Silent)
+                .next_delay(&refusal(status, name, value), &mut FailedAttempts::default());
             assert_eq!(pause.map(|pause| pause.as_secs()), seconds, "{status} {value}");
         }
     }
 
     #[test]
     fn a_service_that_is_down_gets_no_retries_until_it_answers() {
-        let retries = RetryState::default();
+        let retries = RetryState::new(None, &Silent);
         let error = refusal(503, "retry-after", "0");
-        let count = || (0..9).map_while(|done| retries.next_delay(Some(&error), done)).count();
+        let count = || {
+            let mut attempts = FailedAttempts::default();
+            (0..9).map_while(|_| retries.next_delay(&error, &mut attempts)).count()
+        };
         assert_eq!([(); 6].map(|()| count()), [3, 3, 3, 3, 0, 0]);
-        assert_eq!((retries.next_delay(None, 0), count()), (None, 3));
+        retries.note_success();
+        assert_eq!(count(), 3);
     }
 }

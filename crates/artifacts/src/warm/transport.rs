@@ -32,6 +32,11 @@ pub trait Transport: Send + Sync {
     /// Extracts the error message from the body of an error response.
     fn detail_of(&self, status: StatusCode, body: &str) -> String;
 
+    /// Whether the transport has a token of the node, which takes the place of the user's login at a private path.
+    fn has_node_token(&self) -> bool {
+        false
+    }
+
     /// Returns the absolute URL for `path` on the node.
     fn url_of(&self, path: &str) -> Option<Uri>;
 

@@ -1,5 +1,6 @@
 //! [`WarmRun`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
 mod confirm;
+mod download;
 mod item;
 mod keeping;
 mod needed;
@@ -20,8 +21,8 @@ use self::item::WarmItem;
 use self::keeping::KeepLease;
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse, WarmOptions};
-use super::locked::HashCheck;
-use super::requests::{CacheOutcome, ClientRequest, ResponseSummary, WarmClient};
+use super::observer::WarmObserver;
+use super::requests::{CacheOutcome, ClientRequest, WarmClient};
 use super::retry::RetryState;
 use super::room::SiteCapacity;
 use super::selection::FileSelection;
@@ -37,27 +38,11 @@ use crate::needs::ModelDependency;
 /// after its eviction.
 const MAX_ROUNDS: usize = 4;
 
-/// Receives the progress, failures and warnings of a [`WarmRun`].
-pub trait WarmObserver: Sync {
-    /// Called before each round of downloads. The first round fetches all files, and later rounds refetch evicted files. `bytes` is the
-    /// round's total size, if known.
-    fn begin(&self, files: usize, bytes: Option<u64>);
-
-    /// Called with the number of bytes received since the previous call.
-    fn advance(&self, bytes: u64);
-
-    /// Called when one or more targets fail. Not called if all of them had already failed.
-    fn fail(&self, error: &WarmError);
-
-    /// Reports a warning to the user.
-    fn warn(&self, text: &str);
-}
-
 /// One run of the `warm` command. An error returned by a method aborts the run. The failure of a single target is only reported to the
 /// observer.
 pub struct WarmRun<'a> {
     requests: WarmClient<'a>,
-    retries: RetryState,
+    retries: RetryState<'a>,
     options: &'a WarmOptions,
     observer: &'a dyn WarmObserver,
     targets: Vec<TargetState>,
@@ -97,7 +82,7 @@ impl<'a> WarmRun<'a> {
         });
         Self {
             requests: WarmClient(node),
-            retries: RetryState::default(),
+            retries: RetryState::new(options.max_wait, observer),
             options,
             observer,
             targets: targets.map(TargetState::new).collect(),
@@ -223,6 +208,15 @@ impl<'a> WarmRun<'a> {
             .url_of("/")
             .and_then(|url| Some(url.authority()?.to_string()))
             .unwrap_or_default()
+    }
+
+    /// Returns the true cause of the error that has ended the run. A keep misses a response for which the node has sent a substitute.
+    pub fn cause_of(&self, error: WarmError) -> WarmError {
+        if error.is_about_missing_file() {
+            self.retries.take_hidden_failure().unwrap_or(error)
+        } else {
+            error
+        }
     }
 
     /// Marks all targets as failed. Reports `error` once, unless every target had already failed.
@@ -366,23 +360,28 @@ impl<'a> WarmRun<'a> {
             item.max_object = max_object;
             item.is_kept = is_kept;
             item.is_stored = stored.is_some();
+            item.is_verified = stored.as_ref().is_some_and(|stored| stored.is_verified);
             item.response.len = item.response.len.or(stored.and_then(|stored| stored.len));
         }
         Ok(())
     }
 
     /// Sends `HEAD` requests to learn the sizes of the items that match `predicate`. Ignores failures, because a server may reject `HEAD`
-    /// but allow `GET`.
+    /// but allow `GET`. Stops at a used-up quota, which the downloads need more.
     async fn fetch_sizes(&mut self, predicate: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
         let requests = self.requests;
+        let is_over_quota = &AtomicBool::new(false);
         let head = |index: usize| {
             let get_request = self.items[index].response.request.clone();
             let request = ClientRequest { method: Method::HEAD, ..get_request };
             async move {
-                let response = requests
-                    .open(&request)
-                    .await
-                    .inspect_err(|error| tracing::debug!(%error, "the size of a file is unknown"));
+                if is_over_quota.load(Relaxed) {
+                    return Ok(None);
+                }
+                let response = requests.open(&request).await.inspect_err(|error| {
+                    is_over_quota.fetch_or(error.is_over_quota(), Relaxed);
+                    tracing::debug!(%error, "the size of a file is unknown");
+                });
                 Ok(response.ok().and_then(|head| head.len()))
             }
             .boxed()
@@ -403,11 +402,7 @@ impl<'a> WarmRun<'a> {
         };
         let total_bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
         self.observer.begin(files().count(), total_bytes);
-        let fetch = |index: usize| {
-            let warming = &*self;
-            let item = &self.items[index];
-            warming.retries.run(move || warming.fetch_item(item)).boxed()
-        };
+        let fetch = |index: usize| self.fetch_item(&self.items[index]).boxed();
         for (index, receipts) in self.for_each_item(indices, fetch).await? {
             let item = &mut self.items[index];
             let Some(first_receipt) = receipts.first() else { continue };
@@ -416,29 +411,6 @@ impl<'a> WarmRun<'a> {
             item.response.receipts = receipts;
         }
         Ok(())
-    }
-
-    /// Fetches an item through the node, and its alias path if any, so that the node caches them. The bodies are discarded.
-    async fn fetch_item(&self, item: &WarmItem) -> Result<Vec<ResponseSummary>, WarmError> {
-        let WantedResponse { request, alias, is_file, allowed_digests, .. } = &item.response;
-        let response = self.requests.open(request).await?;
-        self.capacity.check_file_fits(
-            &request.path,
-            response.len().unwrap_or_default(),
-            item.max_object,
-        )?;
-        let mut hash_check = HashCheck::new(allowed_digests);
-        let on_chunk = |chunk: &[u8]| {
-            hash_check.update(chunk);
-            self.observer.advance(if *is_file { chunk.len() as u64 } else { 0 });
-            Ok(())
-        };
-        let mut receipts = vec![response.read(on_chunk).await?.0];
-        hash_check.finish(&request.path)?;
-        if let Some(alias) = alias {
-            receipts.push(self.requests.open(alias).await?.read(|_| Ok(())).await?.0);
-        }
-        Ok(receipts)
     }
 
     fn check_capacity(&self) -> Result<(), WarmError> {

@@ -114,7 +114,7 @@ async fn run(
         None => warming.run().await,
     };
     if let Err(error) = result {
-        warming.fail_all(&error);
+        warming.fail_all(&warming.cause_of(error));
     }
     let summary = warming.summary();
     let mut job = job.lock();

@@ -2,9 +2,9 @@
 use std::error::Error;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
 use serde::Serialize;
 
 use crate::client::Progress;
@@ -82,7 +82,7 @@ impl TransferBar {
             return Self(ProgressBar::hidden());
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
-        bar.set_style(Self::style("{msg} {bytes} {binary_bytes_per_sec} {elapsed}"));
+        bar.set_style(Self::style("{msg} {wait}{bytes} {binary_bytes_per_sec} {elapsed}"));
         bar.set_message(escape_controls(label));
         bar.enable_steady_tick(Duration::from_millis(200));
         Self(bar)
@@ -98,6 +98,19 @@ impl TransferBar {
     /// Advances the bar by `bytes`.
     pub(super) fn advance(&self, bytes: u64) {
         self.0.inc(bytes);
+    }
+
+    /// Shows the rest of a wait until it ends. Returns `false` if the bar is hidden.
+    pub(super) fn count_down(&self, time: Duration, cause: &'static str) -> bool {
+        let started_at = Instant::now();
+        let write_rest = move |_: &ProgressState, out: &mut dyn std::fmt::Write| {
+            if let Some(secs) = time.checked_sub(started_at.elapsed()).map(|rest| rest.as_secs()) {
+                write!(out, "(waiting {}:{:02}, {cause}) ", secs / 60, secs % 60)
+                    .unwrap_or_default();
+            }
+        };
+        self.0.set_style(self.0.style().with_key("wait", write_rest));
+        !self.0.is_hidden()
     }
 
     /// Hides the bar while `print` runs.
@@ -117,7 +130,7 @@ impl TransferBar {
 impl Progress for TransferBar {
     fn total(&self, bytes: u64) {
         self.0.set_style(Self::style(
-            "{msg} {wide_bar} {bytes}/{total_bytes} {binary_bytes_per_sec} {eta}",
+            "{msg} {wait}{wide_bar} {bytes}/{total_bytes} {binary_bytes_per_sec} {eta}",
         ));
         self.0.set_length(bytes);
     }

@@ -251,6 +251,10 @@ impl Client {
         self.send_with_token(method, &target, headers, None).await
     }
 
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
     fn send_with_token<'a>(
         &'a self,
         method: Method,

@@ -65,6 +65,10 @@ impl Transport for HttpTransport {
         extract_error_detail(status, body)
     }
 
+    fn has_node_token(&self) -> bool {
+        self.0.has_token()
+    }
+
     fn url_of(&self, path: &str) -> Option<Uri> {
         self.0.url_of(path)
     }

@@ -32,6 +32,7 @@ mod mirrors;
 mod netns;
 mod offline;
 mod operator_life;
+mod origin_accounts;
 mod origin_logins;
 #[path = "../proxy/origins/mod.rs"]
 mod origins;
@@ -58,6 +59,7 @@ mod upgrade;
 mod verify;
 mod warm;
 mod warm_keeps;
+mod warm_quotas;
 mod warm_results;
 mod watching;
 mod watching_requests;

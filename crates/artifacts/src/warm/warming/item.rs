@@ -6,6 +6,7 @@ use crate::warm::listing::WantedResponse;
 use crate::warm::requests::CacheOutcome;
 
 /// A response that one or more targets need.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct WarmItem {
     pub(super) response: WantedResponse,
     pub(super) targets: Vec<usize>,
@@ -16,6 +17,8 @@ pub(super) struct WarmItem {
     pub(super) was_present: bool,
     /// Whether the response was in the cache at the last check.
     pub(super) is_stored: bool,
+    /// Whether the node had checked the digest of the stored body before this run.
+    pub(super) is_verified: bool,
 }
 
 impl WarmItem {
@@ -27,7 +30,16 @@ impl WarmItem {
             is_kept: false,
             was_present: true,
             is_stored: false,
+            is_verified: false,
         }
+    }
+
+    /// The length of a stored file that need not be read again, because it cannot change and its digest is checked.
+    pub(super) fn verified_len(&self) -> Option<u64> {
+        let WantedResponse { len, digest, allowed_digests, .. } = &self.response;
+        len.filter(|_| {
+            self.is_stored && self.is_verified && digest.is_some() && allowed_digests.is_empty()
+        })
     }
 
     /// Whether the response was downloaded but is not in the cache.

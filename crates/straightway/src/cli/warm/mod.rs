@@ -2,6 +2,7 @@
 mod login;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use parking_lot::Mutex;
@@ -18,7 +19,7 @@ use super::listeners;
 use super::output::{TransferBar, escape_controls, print_error, print_json, print_line};
 use super::typed_path::path_parser;
 use crate::config::options::ConfigError;
-use crate::config::units::trim_space_and_bom;
+use crate::config::units::{duration, trim_space_and_bom};
 use crate::shown::escape_json_controls;
 use crate::warm::{HttpTransport, parse_keep_time};
 
@@ -62,6 +63,9 @@ pub(super) struct WarmArgs {
     /// Files fetched at a time
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
+    /// Longest wait for a used-up quota of the service, each time; 0 fails at once
+    #[arg(long, default_value = "15m", value_name = "TIME", value_parser = duration)]
+    max_wait: Duration,
     /// File with the node's bearer token, for --keep, or if the node requires one for reading
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
@@ -107,7 +111,7 @@ impl WarmArgs {
         terminal.bar.lock().finish();
         match result {
             Err(error @ WarmError::NoSpace(_)) => warming.fail_all(&error),
-            result => result?,
+            result => result.map_err(|error| warming.cause_of(error))?,
         }
         // Tell the node which files were selected. This is unnecessary with `--keep`, whose request already lists the selected files.
         if let Some(choice) = warming.choice_request().filter(|_| keep_options.is_none()) {
@@ -175,6 +179,7 @@ impl WarmArgs {
             hub_login: if has_model { login::for_hub()? } else { None },
             registry_login: if has_image { login::for_registry(login_file)? } else { None },
             jobs: self.jobs.into(),
+            max_wait: Some(self.max_wait),
         })
     }
 }
@@ -204,6 +209,13 @@ impl WarmObserver for TerminalReporter<'_> {
 
     fn advance(&self, bytes: u64) {
         self.bar.lock().advance(bytes);
+    }
+
+    fn wait(&self, time: Duration, cause: &'static str) {
+        let is_shown = self.bar.lock().count_down(time, cause);
+        if !is_shown {
+            self.warn(&format!("waiting for {} s, because {cause}", time.as_secs()));
+        }
     }
 
     fn fail(&self, error: &WarmError) {
