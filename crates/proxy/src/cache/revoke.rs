@@ -9,8 +9,8 @@ use crate::origin::membership::{ProxyCall, PurgeScope};
 use crate::origin::peers::Peers;
 use crate::records::Revocation;
 
-/// Maximum number of keys that are scanned under each prefix when a user's access is revoked.
-const MAX_KEYS: usize = 16 * 1024;
+/// The keys under a prefix are read in pages of this length.
+const PAGE_KEYS: usize = 1024;
 /// Maximum number of keys purged concurrently.
 const MAX_CONCURRENT_PURGES: usize = 32;
 /// Minimum interval before the same access revocation is recorded durably again. Applies only to revocations that match no response on this
@@ -59,11 +59,8 @@ impl HttpCache {
         let store = &self.store;
         let mut keys = Vec::new();
         for prefix in &revocation.prefixes {
-            keys.extend(store.sorted_keys(prefix, MAX_KEYS).await);
+            keys.extend(self.keys_between(prefix, &revocation.ends).await);
         }
-        keys.retain(|key| {
-            revocation.ends.iter().any(|suffix| key.ends_with(suffix)) && store.may_contain(key)
-        });
         if keys.is_empty() {
             return false;
         }
@@ -78,6 +75,23 @@ impl HttpCache {
             stream::iter(keys).for_each_concurrent(MAX_CONCURRENT_PURGES, purge).await;
         }
         true
+    }
+
+    /// Returns the stored keys that begin with `prefix` and end with one of `suffixes`.
+    async fn keys_between(&self, prefix: &str, suffixes: &[String]) -> Vec<String> {
+        let is_match = |key: &String| {
+            suffixes.iter().any(|suffix| key.ends_with(suffix)) && self.store.may_contain(key)
+        };
+        let mut keys = Vec::new();
+        let mut page = self.store.sorted_keys(prefix, PAGE_KEYS).await;
+        loop {
+            let last_key = page.get(PAGE_KEYS - 1).cloned();
+            keys.extend(page.into_iter().filter(is_match));
+            let Some(last_key) = last_key else { return keys };
+            let _turn = self.revocation_turn.lock().await;
+            page = self.store.keys_after(prefix, &last_key, PAGE_KEYS).await;
+            tokio::task::yield_now().await;
+        }
     }
 
     async fn record_revocation(&self, revocation: &Revocation) -> bool {

@@ -55,6 +55,8 @@ pub(crate) struct HttpCache {
     /// The access revocations that were recently recorded although they matched no response on this node. Prevents recording the same
     /// revocation repeatedly.
     pub(super) unmatched_revocations: BoundedTable<(), 4096>,
+    /// Long searches for revoked keys take turns, because any wrong token starts one.
+    pub(super) revocation_turn: tokio::sync::Mutex<()>,
     /// Gives access to artifact records. The reference is weak to avoid a cycle, because the [`RecordSource`] holds the proxy.
     pub(crate) record_source: OnceLock<Weak<dyn RecordSource>>,
 }
@@ -78,6 +80,7 @@ impl HttpCache {
             bodies: Arc::new(bodies),
             withdrawal_warnings: Mutex::default(),
             unmatched_revocations: BoundedTable::default(),
+            revocation_turn: tokio::sync::Mutex::default(),
             record_source: OnceLock::new(),
         }
     }

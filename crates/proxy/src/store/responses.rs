@@ -434,6 +434,16 @@ impl ResponseStore {
         self.cache.sorted_keys(prefix, max_keys).await
     }
 
+    /// Like [`Self::sorted_keys`], but begins after the key `after`.
+    pub(crate) async fn keys_after(
+        &self,
+        prefix: &str,
+        after: &str,
+        max_keys: usize,
+    ) -> Vec<String> {
+        self.cache.keys_after(prefix, after, max_keys).await
+    }
+
     /// Returns up to `max_folders` names that stand between `prefix` and the next slash in a key. Reads one key of each folder.
     pub(crate) async fn folders(&self, prefix: &str, max_folders: usize) -> Vec<String> {
         let mut folders = Vec::new();
