@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, poll_immediate};
+use http::header::USER_AGENT;
 use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::record::ArtifactShape;
@@ -214,7 +215,7 @@ impl MirrorHandler<'_> {
                     SubstituteReason::Withdrawn(status) => {
                         self.may_serve_withdrawn(response, *status)
                     }
-                    _ => true,
+                    _ => !self.would_grant_at_office(response),
                 });
                 if let Some(mut fallback) = fallback {
                     ResponseDependencies::prevent_reuse(&mut fallback);
@@ -223,6 +224,16 @@ impl MirrorHandler<'_> {
             }
             None
         })
+    }
+
+    /// Whether `response` describes a file from a list alone, for a client that is a node. That would take it for its own client's right to
+    /// read the file, but a gated model shows its list to all.
+    fn would_grant_at_office(&self, response: &ProxyResponse) -> bool {
+        let agent = self.client_request.headers.get(USER_AGENT);
+        self.mirror_request.form() == StorageForm::Blob
+            && response.head.status().is_success()
+            && response.head.extensions().get::<GeneratedFromList>().is_some()
+            && agent.is_some_and(|agent| agent.as_bytes().starts_with(b"straightway/"))
     }
 
     /// Returns a future that tries the fallback `substitute`, or `None` if that fallback does not apply to the failure `shortfall`.
