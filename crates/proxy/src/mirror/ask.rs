@@ -112,7 +112,7 @@ impl<'a> MirrorFetch<'a> {
         let is_stale = headers.contains_key(IF_NONE_MATCH);
         let mut resolution = Resolution::AsRequested(None);
         match (self.hub_access().filter(|_| may_derive), &mirror_request.step) {
-            (Some(access), MirrorStep::Name) if !access.validity().ttl.is_zero() => {
+            (Some(access), MirrorStep::Name) => {
                 resolution = access.resolve(mirror_request, is_stale).boxed().await;
             }
             (Some(access), MirrorStep::Body(body))

@@ -52,15 +52,12 @@ impl<'a> HubAccess<'a> {
         Self { reader: self.reader.anonymous(), ..self }
     }
 
-    /// The start of the keys of this login's facts about the repository.
+    /// The start of the keys of this login's facts about the repository. A reload changes it, because anonymous clients may then have
+    /// other credentials of the route.
     pub(super) fn fact_key(self) -> impl Hash + Send + use<'a> {
+        let route = &self.reader.client_request.route;
         let repository = self.request.repository.api_path().to_ascii_lowercase();
-        (
-            self.reader.client_request.route.id(),
-            self.reader.host,
-            repository,
-            self.reader.credentials,
-        )
+        ((route.table_id, route.id()), self.reader.host, repository, self.reader.credentials)
     }
 
     pub(super) fn validity(self) -> Validity {

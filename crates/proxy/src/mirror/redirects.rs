@@ -34,8 +34,9 @@ impl RedirectCache {
             .and_then(|preset| preset.repository(mirror_request.path()));
         let file =
             (&located.root, repository.unwrap_or(mirror_request.key()), &located.place.query, etag);
-        self.0.get_or_renew((request.route.id(), file, &mirror_request.credentials), |_, age| {
-            age < REDIRECT_TTL
-        })
+        self.0.get_or_renew(
+            (request.route.table_id, request.route.id(), file, &mirror_request.credentials),
+            |_, age| age < REDIRECT_TTL,
+        )
     }
 }

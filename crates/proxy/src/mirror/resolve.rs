@@ -48,6 +48,17 @@ struct CopiedBody {
 impl HubAccess<'_> {
     /// Decides how to get the name entry `wanted`. `is_stale` is true if the cache has an outdated one.
     pub(super) async fn resolve(self, wanted: &MirrorRequest, is_stale: bool) -> Resolution {
+        let denials = &self.reader.mirrors.denials;
+        if self.validity().ttl.is_zero()
+            || wanted.is_private()
+                && denials.awaits_answer(
+                    self.reader.client_request,
+                    &wanted.located.root,
+                    self.request,
+                )
+        {
+            return Resolution::AsRequested(None);
+        }
         if let Some(commit) = self.request.commit() {
             // An anonymous entry of a commit does not expire, so a purge has asked for the hub's answer.
             let is_purged = is_stale && self.reader.credentials.is_none();

@@ -32,6 +32,8 @@ const MAX_KEYS: usize = 8;
 pub(super) struct RevocationDetector {
     /// The time of the first 404 or 410 since the last success, per URL or repository and per set of credentials.
     first_denials: BoundedTable<Instant, MAX_ENTRIES>,
+    /// The time of the latest of those, per URL or repository.
+    last_denials: BoundedTable<Instant, MAX_ENTRIES>,
     /// The time when the last successful request was sent, per URL or repository.
     last_successes: BoundedTable<Instant, MAX_ENTRIES>,
     /// For each URL, the keys of cached responses that are still served despite a 404 or 410, each with the time of that error.
@@ -39,6 +41,20 @@ pub(super) struct RevocationDetector {
 }
 
 impl RevocationDetector {
+    /// Whether a hub has hidden the repository from one login, and has not served another since. Only its next answer can tell why.
+    pub(super) fn awaits_answer(
+        &self,
+        request: &ProxyRequest,
+        root: &str,
+        hub_request: &HubRequest,
+    ) -> bool {
+        let api_path = hub_request.repository.api_path();
+        let scope = (&request.route.settings.path, root, &*api_path);
+        self.last_denials.get(scope).is_some_and(|(denied_at, _)| {
+            self.last_successes.get(scope).is_none_or(|(served_at, _)| served_at < denied_at)
+        })
+    }
+
     /// Records the service's response to a request whose send time is `sent_at`. Converts a 404 or 410 to a 403 if the request's
     /// credentials turn out to be revoked.
     pub(super) async fn detect_revocation(
@@ -86,7 +102,10 @@ impl RevocationDetector {
                             .get(scope)
                             .is_some_and(|(last_success, _)| first_denial < last_success);
                     }
-                    None => self.first_denials.insert((scope, credentials), now),
+                    None => {
+                        self.first_denials.insert((scope, credentials), now);
+                        self.last_denials.insert(scope, now);
+                    }
                 }
             }
             if is_revoked {

@@ -32,6 +32,14 @@ pub(super) fn mirror_of(hub: &PublicHub, kind: &str) -> Mirror {
     Mirror::start(&(hub.route(kind) + LONG_TTL), &["--size", "64MiB"])
 }
 
+pub(super) fn office_of(centre: &Mirror) -> Mirror {
+    let origin = format!("http://{}/huggingface", centre.node.data);
+    Mirror::start(
+        &format!("[[route]]\nmirror = 'huggingface'\norigin = '{origin}'\n{LONG_TTL}"),
+        &["--size", "64MiB"],
+    )
+}
+
 fn model(name: &str, extension: &str) -> Vec<(String, Bytes)> {
     (0..FILES)
         .map(|number| (format!("{number}.{extension}"), format!("{name} {number}").into()))

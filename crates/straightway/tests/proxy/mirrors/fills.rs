@@ -61,8 +61,7 @@ fn ranges_in_turn_share_a_signed_url_and_keep_their_commit() {
     let mirror = Mirror::start(&route(&hub), &["--size", "256MiB"]);
     check_slice(&mirror, &file, 0);
     check_slice(&mirror, &file, 1);
-    let is_for_signature =
-        |asked: &Asked| asked.method == "GET" && asked.target.contains("resolve");
+    let is_for_signature = |asked: &Asked| asked.target.contains("resolve");
     assert_eq!(hub.count(is_for_signature), 1, "{:?}", hub.lines());
     has_moved.store(true, Ordering::SeqCst);
     check_slice(&mirror, &file, 2);

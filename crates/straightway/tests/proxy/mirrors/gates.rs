@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use straightway_testing::{Random, rounds};
 
-use super::costs::{LONG_TTL, mirror_of};
+use super::costs::{mirror_of, office_of};
 use super::node::Mirror;
 use crate::origins::Incoming;
 use crate::origins::public_hub::{AuthCheck, PublicHub, commit_id};
@@ -50,11 +50,8 @@ fn no_client_gains_access_to_a_gated_file() {
     for seeds in seeds.chunks(16) {
         let hub = PublicHub::start();
         let centre = mirror_of(&hub, "huggingface");
-        let route = format!(
-            "[[route]]\nmirror = 'huggingface'\norigin = 'http://{}/huggingface'\n{LONG_TTL}",
-            centre.node.data
-        );
-        let nodes = [centre, Mirror::start(&route, &["--size", "64MiB"])];
+        let office = office_of(&centre);
+        let nodes = [centre, office];
         for seed in seeds {
             let run = Run {
                 hub: &hub,
@@ -227,7 +224,7 @@ impl Run<'_> {
             })
         };
         require(read.commit.is_none_or(|wanted| wanted == commit), "a commit has its own files")?;
-        // In an outage, a `HEAD` may repeat what the public list says, and the office stores that.
+        // In an outage, a `HEAD` may repeat what the public list says.
         if read.method == "GET" {
             require(answer.body == *body, "the bytes are those of the commit")?;
             require(was_open(read.token), "only what the hub has offered to a login reaches it")?;

@@ -112,6 +112,7 @@ fn a_file_is_there_by_its_branch_and_by_its_commit_whichever_has_fetched_it() {
         mirror.check(&file(fetched, "weights"), &[], b"file");
         wait_for_lists(&mirror, 1);
         wait_until("the name and the body are stored", || mirror.keys().len() == 5);
+        mirror.expire("");
         service.state().outage = Some(503);
         let target = file(asked, "weights");
         let user = login(ANN);

@@ -13,6 +13,7 @@ mod gates;
 mod hosts;
 mod hub;
 mod hub_queries;
+mod hub_rights;
 mod identity;
 mod indexes;
 mod keeps;

@@ -41,6 +41,8 @@ pub struct Repository {
     /// The tokens that pass the gate. `None`: all is public.
     pub readers: Option<Vec<&'static str>>,
     pub auth_check: AuthCheck,
+    /// Whether the files are hidden from other tokens, as in a private repository.
+    pub is_hidden: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -211,7 +213,7 @@ impl State {
     fn file(&mut self, asked: &Asked, token: &str, [name, revision, file]: [&str; 3]) -> Reply {
         let repository = &self.repositories[name];
         if !repository.lets_read(token, file) {
-            return refusal(token);
+            return if repository.is_hidden { error(404, "RepoNotFound") } else { refusal(token) };
         }
         let Some(number) = repository.commit(revision) else {
             return error(404, "RevisionNotFound");

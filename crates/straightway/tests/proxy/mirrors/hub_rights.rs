@@ -1,0 +1,101 @@
+//! What the node has learned about a hub's repository opens no gated file.
+use serde_json::json;
+
+use super::costs::{LONG_TTL, mirror_of, office_of};
+use super::node::Mirror;
+use crate::origins::public_hub::{PublicHub, commit_id};
+use crate::process::Client;
+
+const ANN: [&str; 1] = ["authorization: Bearer ann"];
+const BOB: [&str; 1] = ["authorization: Bearer bob"];
+
+fn gated_hub() -> PublicHub {
+    let hub = PublicHub::start();
+    hub.push(
+        "m",
+        ["README.md", "a.bin", "b.bin", "config.json"].map(|file| (file.to_owned(), file.into())),
+    );
+    admit(&hub, Some(&["ann", "bob"]));
+    hub
+}
+
+fn admit(hub: &PublicHub, readers: Option<&[&'static str]>) {
+    hub.edit("m", |model| model.readers = readers.map(<[_]>::to_vec));
+}
+
+fn path(file: &str) -> String {
+    format!("/huggingface/org/m/resolve/{}/{file}", commit_id(0))
+}
+
+#[test]
+fn the_right_of_a_routes_login_ends_with_a_reload() {
+    let hub = gated_hub();
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "bob").unwrap();
+    let route = hub.route("huggingface") + LONG_TTL;
+    let mirror = Mirror::start(
+        &format!("{route}credentials_file = '{}'\n", token.path().display()),
+        &["--size", "64MiB"],
+    );
+    mirror.text(&path("a.bin"), &ANN);
+    mirror.reload(&route);
+    mirror.text(&path("b.bin"), &ANN);
+    assert_eq!(mirror.get(&path("b.bin"), &[]).status, 401);
+}
+
+#[test]
+fn a_refusal_ends_the_proof_that_a_model_is_public() {
+    let hub = gated_hub();
+    let mirror = mirror_of(&hub, "huggingface");
+    admit(&hub, None);
+    mirror.text(&path("a.bin"), &ANN);
+    admit(&hub, Some(&["ann"]));
+    let statuses = [&[][..], &ANN, &[]].map(|fields| mirror.get(&path("b.bin"), fields).status);
+    assert_eq!(statuses, [401, 200, 401]);
+}
+
+#[test]
+fn a_centres_list_opens_no_file_at_its_office() {
+    let hub = gated_hub();
+    let centre = mirror_of(&hub, "huggingface");
+    let office = office_of(&centre);
+    centre.text(&path("README.md"), &[]);
+    office.text(&path("config.json"), &ANN);
+    hub.state().is_down = true;
+    assert_eq!(office.get(&path("config.json"), &[]).status, 503);
+}
+
+#[test]
+fn the_renewal_of_one_login_shows_that_another_has_lost_a_kept_model() {
+    let hub = gated_hub();
+    let mirror = mirror_of(&hub, "huggingface");
+    let file = path("a.bin");
+    mirror.text(&file, &ANN);
+    mirror.text(&file, &BOB);
+    let keep = json!({ "host": "node.example", "keeps": [{ "name": file, "forever": true, "files": [{ "path": file }] }] }).to_string();
+    let mut admin = Client::connect(mirror.node.admin).unwrap();
+    assert_eq!(
+        admin.request("POST", "/api/keeps", &[], Some(keep.as_bytes())).unwrap().status,
+        200
+    );
+    hub.edit("m", |model| model.is_hidden = true);
+    admit(&hub, Some(&["bob"]));
+    mirror.expire("");
+    assert_eq!([ANN, BOB, ANN].map(|login| mirror.get(&file, &login).status), [200, 200, 404]);
+}
+
+#[test]
+fn a_revocation_reaches_the_end_of_a_long_repository() {
+    let hub = gated_hub();
+    let mirror = mirror_of(&hub, "huggingface");
+    let mut client = mirror.node.client();
+    for number in 0..1100 {
+        client
+            .request("HEAD", &path(&number.to_string()), &[("authorization", "Bearer bob")], None)
+            .unwrap();
+    }
+    mirror.text(&path("a.bin"), &ANN);
+    mirror.text(&path("a.bin"), &ANN);
+    admit(&hub, Some(&["bob"]));
+    assert_eq!(["b.bin", "a.bin"].map(|file| mirror.get(&path(file), &ANN).status), [403; 2]);
+}
