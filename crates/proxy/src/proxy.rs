@@ -180,7 +180,7 @@ impl Proxy {
         let result = match request.preset() {
             Some(preset) => match xet_request(&request.route, &request.method, &request.uri) {
                 Some(parsed_request) => self.xet.answer(request, parsed_request).await,
-                None => self.mirrors.get_for_client(request, preset).await,
+                None => self.mirrors.serve_client(request, preset).await,
             },
             None => self.cache.get(request, extensions).await,
         };
@@ -234,7 +234,7 @@ impl Proxy {
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
             match request.preset() {
-                Some(preset) => self.mirrors.get(request, preset, StepSource::Origin).await,
+                Some(preset) => self.mirrors.serve(request, preset, StepSource::Origin).await,
                 None => self.cache.bypass(request, forward_reason, extensions).await,
             }
         })

@@ -135,7 +135,7 @@ impl OriginFetch {
     }
 
     /// Asks the origin and answers the client.
-    pub(crate) async fn run(mut self) -> Result<ProxyResponse, ProxyError> {
+    pub(crate) async fn fetch_and_respond(mut self) -> Result<ProxyResponse, ProxyError> {
         let obtained = self.send_until_usable().await?;
         self.finish(obtained).await
     }
@@ -153,7 +153,7 @@ impl OriginFetch {
         loop {
             let origin_result = match first_result.take() {
                 Some(origin_result) => *origin_result,
-                None => self.send().await,
+                None => self.ask_next_hop().await,
             };
             let head = origin_result
                 .as_ref()

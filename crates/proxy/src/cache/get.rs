@@ -190,17 +190,17 @@ fn is_same_variant(
 }
 
 impl MissHandler {
-    /// Returns [`Self::run`] as a boxed future, so that the code for a miss is compiled only in this crate and not again in its callers'
+    /// Returns [`Self::serve_or_fetch`] as a boxed future, so that the code for a miss is compiled only in this crate and not again in its callers'
     /// crates.
     fn answer(
         self,
         candidate: LookupCandidate,
         decision: LookupDecision,
     ) -> BoxFuture<'static, ResponseResult> {
-        boxed::in_place(|| self.run(candidate, decision))
+        boxed::in_place(|| self.serve_or_fetch(candidate, decision))
     }
 
-    async fn run(
+    async fn serve_or_fetch(
         mut self,
         mut candidate: LookupCandidate,
         mut decision: LookupDecision,
@@ -296,11 +296,11 @@ impl MissHandler {
         fetch.owner_role = self.owner_role;
         let Some(guard) = guard else {
             fetch.has_waited = self.wait_count > 0;
-            return Some(boxed::in_place(|| fetch.run()).await);
+            return Some(boxed::in_place(|| fetch.fetch_and_respond()).await);
         };
         let flight = guard.flight.clone();
         let leader_fetch = DetachableFuture::new(
-            boxed::in_place(|| fetch.with_leader_guard(guard).run()),
+            boxed::in_place(|| fetch.with_leader_guard(guard).fetch_and_respond()),
             move |fetch| {
                 if flight.has_followers() {
                     cache.background.spawn(async move {

@@ -107,7 +107,7 @@ pub(crate) async fn check(
         let response = match request.preset() {
             Some(preset) => {
                 let result =
-                    mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
+                    mirrors.serve(request, preset, StepSource::DryRun(visit.clone())).await;
                 let head = result.ok_or_log("a warmed response is not found")?.head;
                 (head.status() == StatusCode::OK)
                     .then(|| CheckedResponse::from_headers(head.headers()))?
@@ -149,7 +149,7 @@ pub(crate) async fn can_serve(
     request: &Arc<ProxyRequest>,
 ) -> Option<bool> {
     let source = StepSource::DryRun(WarmCheck::new(mirrors, Instant::now()));
-    let result = mirrors.get(request, request.preset()?, source).await;
+    let result = mirrors.serve(request, request.preset()?, source).await;
     if result.is_ok_and(|response| response.head.status().as_u16() < 400) {
         return Some(true);
     }

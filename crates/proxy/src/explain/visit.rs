@@ -37,7 +37,7 @@ pub(super) async fn explain(
         failure_finding: Mutex::default(),
     });
     let explainer = RequestExplainer::new(mirrors);
-    match mirrors.get(request, preset, StepSource::DryRun(dry_run.clone())).await {
+    match mirrors.serve(request, preset, StepSource::DryRun(dry_run.clone())).await {
         Ok(mut response) => {
             let CacheResult { served, reason, .. } = response.result;
             if let Some(last_finding) = response.head.extensions_mut().remove::<RequestPrediction>()

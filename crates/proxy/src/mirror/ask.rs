@@ -46,7 +46,7 @@ struct MirrorFetch<'a> {
 }
 
 impl StepOrigin for MirrorService {
-    fn send(
+    fn make_entry(
         self: Arc<Self>,
         request: &ProxyRequest,
         request::Parts { method, headers, .. }: request::Parts,
@@ -194,7 +194,8 @@ impl<'a> MirrorFetch<'a> {
         if let Some((access, (located, asked_ms))) = access.zip(at_commit) {
             let mirror_request = &MirrorRequest { located, ..self.mirror_request.clone() };
             let mut name = Box::pin(
-                MirrorFetch { mirror_request, ..*self }.run(method.clone(), headers.clone()),
+                MirrorFetch { mirror_request, ..*self }
+                    .fetch_and_normalize(method.clone(), headers.clone()),
             )
             .await?;
             // The commit itself may be gone after a forced push.
@@ -206,7 +207,7 @@ impl<'a> MirrorFetch<'a> {
             }
         }
         let asked_ms = now_ms();
-        let response = self.run_for_version(method, headers).await?;
+        let response = self.fetch_version(method, headers).await?;
         if let Some(access) = access {
             access.note_branch(&response, asked_ms);
         }
@@ -215,7 +216,7 @@ impl<'a> MirrorFetch<'a> {
 
     /// Fetches one specific version of a file. First requests the client's path, which may name a branch. A branch can move between any two
     /// range requests. If the response suggests that it has moved, retries with a path that names the exact version.
-    async fn run_for_version(
+    async fn fetch_version(
         &self,
         method: Method,
         request_headers: HeaderMap,
@@ -223,9 +224,10 @@ impl<'a> MirrorFetch<'a> {
         let MirrorStep::Body(SharedBodyId { versioned_path: Some(path), .. }) =
             &self.mirror_request.step
         else {
-            return self.run(method, request_headers).await;
+            return self.fetch_and_normalize(method, request_headers).await;
         };
-        let first_result = Box::pin(self.run(method.clone(), request_headers.clone())).await;
+        let first_result =
+            Box::pin(self.fetch_and_normalize(method.clone(), request_headers.clone())).await;
         let status = match &first_result {
             Ok(response) => response.status(),
             Err(IndexReadError::Status(status)) => *status,
@@ -238,7 +240,11 @@ impl<'a> MirrorFetch<'a> {
         let Some(located) = relocated.map(Arc::new) else { return first_result };
         let mirror_request = &MirrorRequest { located, ..self.mirror_request.clone() };
         // If the retry fails, use the first response. The branch's current version is better than none.
-        match Box::pin(MirrorFetch { mirror_request, ..*self }.run(method, request_headers)).await {
+        match Box::pin(
+            MirrorFetch { mirror_request, ..*self }.fetch_and_normalize(method, request_headers),
+        )
+        .await
+        {
             Ok(versioned_response) if !fields::is_outage(versioned_response.status()) => {
                 Ok(versioned_response)
             }
@@ -246,7 +252,7 @@ impl<'a> MirrorFetch<'a> {
         }
     }
 
-    async fn run(
+    async fn fetch_and_normalize(
         &self,
         method: Method,
         mut request_headers: HeaderMap,
@@ -263,12 +269,17 @@ impl<'a> MirrorFetch<'a> {
         let mut call = ServiceCall::new(self.mirrors, self.request, self.mirror_request);
         call.revalidates_name = matches!(step, MirrorStep::Name) && request_etag.is_some();
         let destination = self.destination().await?;
-        let followed = self.send(&call, &destination, &method, &request_headers).await;
+        let followed = self.probe_or_download(&call, &destination, &method, &request_headers).await;
         let mut followed = followed.map_err(IndexReadError::Error)?;
         if let Some(retry_destination) =
             self.prepare_retry(followed.response.status(), destination, &mut request_headers)
-            && let Ok(retry_response) =
-                Box::pin(self.send(&call, &retry_destination, &method, &request_headers)).await
+            && let Ok(retry_response) = Box::pin(self.probe_or_download(
+                &call,
+                &retry_destination,
+                &method,
+                &request_headers,
+            ))
+            .await
             && (StatusClass::from_status(retry_response.response.status()) == StatusClass::Found
                 || fields::is_outage(followed.response.status()))
         {
@@ -343,7 +354,7 @@ impl<'a> MirrorFetch<'a> {
         Ok(RequestDestination::for_resource(located))
     }
 
-    async fn send(
+    async fn probe_or_download(
         &self,
         call: &ServiceCall<'_>,
         destination: &RequestDestination,
@@ -367,7 +378,7 @@ impl<'a> MirrorFetch<'a> {
         } else if method == Method::GET {
             return match early_bodies.take(self.request.key(), request_headers).await {
                 Some(followed) => Ok(followed),
-                None => self.get(call, destination, request_headers).await,
+                None => self.download_by_digest(call, destination, request_headers).await,
             };
         }
         call.probe(destination, request_headers.clone()).await
@@ -381,7 +392,7 @@ impl<'a> MirrorFetch<'a> {
         request_headers: &HeaderMap,
         body: &mut EarlyBody,
     ) -> Result<FollowedResponse, OriginError> {
-        let download = call.send(destination, &Method::GET, request_headers.clone()).await?;
+        let download = call.exchange(destination, &Method::GET, request_headers.clone()).await?;
         match download.response.status().as_u16() {
             200 => {}
             // The storage may demand ranges for a large file.
@@ -448,7 +459,7 @@ impl<'a> MirrorFetch<'a> {
     }
 
     /// Requests a body by its digest-addressed path. Falls back to the client's path, because some registries serve manifests only by tag.
-    async fn get(
+    async fn download_by_digest(
         &self,
         call: &ServiceCall<'_>,
         destination: &RequestDestination,
@@ -462,13 +473,14 @@ impl<'a> MirrorFetch<'a> {
         if let Some(relocated) =
             digest_path.and_then(|path| self.request.route.relocate(located, path))
         {
-            let followed =
-                call.get(&RequestDestination::for_resource(&relocated), request_headers).await?;
+            let followed = call
+                .download(&RequestDestination::for_resource(&relocated), request_headers)
+                .await?;
             if !matches!(followed.response.status().as_u16(), 400..=405 | 410 | 500 | 501) {
                 return Ok(followed);
             }
         }
-        call.get(destination, request_headers).await
+        call.download(destination, request_headers).await
     }
 
     async fn index_entry(&self) -> Result<&straightway_mirrors::IndexEntry, IndexReadError> {

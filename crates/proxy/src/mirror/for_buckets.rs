@@ -81,7 +81,7 @@ impl MirrorService {
         // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
         request.client.takes_mapped = false;
         let ProxyResponse { head, body, result } =
-            self.get_for_client(&Arc::new(request), preset).await?;
+            self.serve_client(&Arc::new(request), preset).await?;
         // In a bucket, a folder that does not exist is empty.
         if is_list && HubRequest::is_absent(head.status(), head.headers()) {
             return Ok((Response::new(Bytes::from_static(b"[]")), result));

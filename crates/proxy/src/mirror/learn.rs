@@ -321,7 +321,7 @@ fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
 }
 
 impl StepOrigin for DerivedName {
-    fn send(
+    fn make_entry(
         self: Arc<Self>,
         request: &ProxyRequest,
         _outgoing: request::Parts,

@@ -11,7 +11,8 @@
 //!
 //! Model files, image files, and any file requested with credentials use two cache entries. The *name* is a bodiless response that says
 //! which body these credentials may read, and the *body* is shared among names. The credentials are hashed into the name's key (`keys.rs`).
-//! A client can only obtain a name through an origin response or an import, so knowing a digest is not enough to read a body.
+//! A name comes from an origin's response or an import, so knowing a digest is not enough to read a body. At a hub, [`resolve`] derives a
+//! file's further names from its first one, as far as [`permit`] allows.
 //!
 //! Each network thread remembers its recent responses ([`hot`]), so a repeated request skips these steps.
 //!

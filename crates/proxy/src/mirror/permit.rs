@@ -135,7 +135,7 @@ impl<'a> HubAccess<'a> {
             call.stops_at_link = true;
             let method = if question == Question::AuthCheck { Method::GET } else { Method::HEAD };
             let destination = RequestDestination::for_resource(&path.located);
-            let answer = call.send(&destination, &method, request.forwarded_headers());
+            let answer = call.exchange(&destination, &method, request.forwarded_headers());
             match tokio::time::timeout(QUESTION_TIMEOUT, answer).await {
                 Ok(Ok(answer))
                     if !is_outage(answer.response.status()) && !is_substitute(&answer) =>

@@ -149,7 +149,7 @@ impl<'a> MirrorReader<'a> {
     /// Sends a request through the cache. If the response's status indicates an origin outage, returns an error instead of the response.
     pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
         let pending_response =
-            self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
+            self.source.clone().read_entry(self.mirrors.cache.clone(), Arc::new(request));
         let response = Box::pin(pending_response).await?;
         let status = response.head.status();
         if is_outage(status) { Err(ReadFailure::Status(status)) } else { Ok(response) }

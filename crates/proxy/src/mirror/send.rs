@@ -77,7 +77,7 @@ impl<'a> ServiceCall<'a> {
     }
 
     /// Sends a `GET` for the body, if possible directly to the link that an earlier request has brought.
-    pub(super) async fn get(
+    pub(super) async fn download(
         &self,
         destination: &RequestDestination,
         request_headers: &HeaderMap,
@@ -96,7 +96,7 @@ impl<'a> ServiceCall<'a> {
             {
                 return Ok(followed);
             }
-            self.send(destination, &Method::GET, request_headers.clone()).await
+            self.exchange(destination, &Method::GET, request_headers.clone()).await
         };
         let slot = body.map(|body| {
             self.mirrors.redirects.slot(
@@ -108,7 +108,7 @@ impl<'a> ServiceCall<'a> {
         });
         let redirect = slot.as_deref().unwrap_or(&request.last_redirect);
         redirect
-            .send(self.client, &request.route, (&Method::GET, request_headers), ask_service)
+            .download(self.client, &request.route, (&Method::GET, request_headers), ask_service)
             .await
     }
 
@@ -145,12 +145,14 @@ impl<'a> ServiceCall<'a> {
         else {
             return Ok(None);
         };
-        let mut followed =
-            match self.follow(destination, None, &Method::HEAD, headers, Some(&range)).await {
-                // Some servers close the connection when they receive a `HEAD`.
-                Err(OriginError::Broken(_)) => return Ok(None),
-                result => result?,
-            };
+        let mut followed = match self
+            .log_in_and_follow(destination, None, &Method::HEAD, headers, Some(&range))
+            .await
+        {
+            // Some servers close the connection when they receive a `HEAD`.
+            Err(OriginError::Broken(_)) => return Ok(None),
+            result => result?,
+        };
         let status = followed.response.status();
         if status == StatusCode::TOO_MANY_REQUESTS && !followed.is_cross_server {
             followed.response.headers_mut().insert(CONTENT_LENGTH, 0.into());
@@ -171,7 +173,7 @@ impl<'a> ServiceCall<'a> {
         let url = self.mirror_request.key();
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {
-            match self.send(destination, &Method::HEAD, request_headers.clone()).await {
+            match self.exchange(destination, &Method::HEAD, request_headers.clone()).await {
                 Ok(followed) if self.may_refuse_head(&followed) => {
                     is_head_refused = followed.response.status().is_client_error();
                 }
@@ -182,11 +184,11 @@ impl<'a> ServiceCall<'a> {
         }
         let mut first_byte_headers = request_headers.clone();
         set_first_byte_range(&mut first_byte_headers);
-        let mut followed = self.send(destination, &Method::GET, first_byte_headers).await?;
+        let mut followed = self.exchange(destination, &Method::GET, first_byte_headers).await?;
         let is_final = followed.response.extensions().get::<FromTokenService>().is_some()
             || !followed.is_cross_server && followed.response.status() == StatusCode::FORBIDDEN;
         if !is_final && refuses_first_byte(&followed.response) {
-            followed = self.send(destination, &Method::GET, request_headers).await?;
+            followed = self.exchange(destination, &Method::GET, request_headers).await?;
         }
         followed.response = into_head_response(followed.response).await;
         if is_head_refused && followed.response.status().is_success() {
@@ -212,7 +214,7 @@ impl<'a> ServiceCall<'a> {
 
     /// Sends the request to the service. For a Git LFS object, first tries a download link that was recently issued for the same
     /// credentials.
-    pub(super) async fn send(
+    pub(super) async fn exchange(
         &self,
         destination: &RequestDestination,
         method: &Method,
@@ -228,7 +230,7 @@ impl<'a> ServiceCall<'a> {
             })
             && let Some(link) = links.link(scope, &object, self.revalidates_name)
         {
-            let result = Box::pin(self.follow(
+            let result = Box::pin(self.log_in_and_follow(
                 destination,
                 Some(&link),
                 method,
@@ -243,11 +245,11 @@ impl<'a> ServiceCall<'a> {
             }
             links.forget(scope, &object);
         }
-        Box::pin(self.follow(destination, None, method, request_headers, None)).await
+        Box::pin(self.log_in_and_follow(destination, None, method, request_headers, None)).await
     }
 
     /// Sends the request, logs in if the service requires it, and follows redirects. For `link_range`, see [`OriginClient::follow`].
-    async fn follow(
+    async fn log_in_and_follow(
         &self,
         destination: &RequestDestination,
         lfs_link: Option<&str>,

@@ -35,7 +35,7 @@ pub(crate) trait DryRun: Send + Sync {
 
 impl StepSource {
     /// Sends one of the mirror's internal requests to this source.
-    pub(super) async fn get(
+    pub(super) async fn read_entry(
         self,
         cache: Arc<HttpCache>,
         request: Arc<ProxyRequest>,

@@ -240,7 +240,10 @@ impl MirrorService {
             let (visit, _) =
                 MirrorHandler::new(self, &request, preset, *page_resource, source.clone());
             // Bypass the cache, so that the stored page is not replaced while other clients still use its links.
-            match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
+            match source
+                .read_entry(self.cache.clone(), visit.request(MirrorStep::Whole, None))
+                .await
+            {
                 Ok(response) if response.head.status() == StatusCode::OK => {
                     let search = preset.search_in(&page.path, &located.place.path, file_path)?;
                     Some(

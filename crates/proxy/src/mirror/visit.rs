@@ -67,13 +67,13 @@ pub(super) struct MirrorHandler<'a> {
 impl MirrorService {
     /// Answers a client's `GET` or `HEAD` on a mirror route, and saves a reusable response for [`Self::find_hot`]. That table is per
     /// thread, so call this on the client's network thread.
-    pub(crate) async fn get_for_client(
+    pub(crate) async fn serve_client(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
     ) -> MirrorResult {
         let counters = self.node_change_counts();
-        let mut response = self.get(request, preset, StepSource::Cache).await?;
+        let mut response = self.serve(request, preset, StepSource::Cache).await?;
         if let Some(counters) = counters {
             if request.client.public_url.is_some()
                 && ResponseDependencies::get_mut(&mut response).is_some()
@@ -113,7 +113,7 @@ impl MirrorService {
 
     /// Answers a client's `GET` or `HEAD` on a mirror route. The future is boxed so that it does not enlarge the futures of non-mirror
     /// requests.
-    pub(crate) fn get<'a>(
+    pub(crate) fn serve<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
@@ -298,14 +298,15 @@ impl<'a> MirrorHandler<'a> {
         let mut request = self.step_request(mirror_request, headers);
         request.stripe_role = self.client_request.stripe_role;
         request.needs_verified = self.client_request.headers.contains_key(ONLY_VERIFIED_HEADER);
-        self.get(&Arc::new(request)).await
+        self.read_entry(&Arc::new(request)).await
     }
 
-    async fn run(&self) -> MirrorResult {
+    /// Finds the name entry, which says what the URL means and that the client may read it, and then the body.
+    async fn resolve_and_send(&self) -> MirrorResult {
         let _early_body = self.missing_layer().map(|key| self.mirrors.early_bodies.announce(&key));
-        let (step, first_response) = self.run_first_step().await?;
+        let (step, first_response) = self.resolve().await?;
         let mut response = match step {
-            MirrorStep::Name => self.fetch_named_body(first_response).await?,
+            MirrorStep::Name => self.send_body(first_response).await?,
             _ => first_response,
         };
         // Do not reuse a mutable file that was found through its public name entry. A newer anonymous copy would supersede that entry
@@ -358,7 +359,7 @@ impl<'a> MirrorHandler<'a> {
 
     /// Requests the first cache entry needed: either the headers alone or the whole response. Returns the kind of entry, and the response.
     /// If the resource is immutable or the origin fails, a response cached for anonymous clients can be returned instead.
-    async fn run_first_step(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
+    async fn resolve(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let (first_step, anonymous_request) = self.first_steps();
         if let Some(anonymous_request) =
             anonymous_request.as_ref().filter(|_| self.prefers_anonymous())
@@ -380,19 +381,19 @@ impl<'a> MirrorHandler<'a> {
         {
             return Ok((MirrorStep::Name, name_response));
         }
-        self.get_or_stale(first_step, anonymous_request).await
+        self.read_entry_or_stale(first_step, anonymous_request).await
     }
 
     /// Sends the cache request for `step`, and falls back to a stale response if the origin times out or fails. Tries the client's own
     /// cached response first, then the response for `anonymous_request`. After a timeout, the origin request continues in the background.
-    async fn get_or_stale(
+    async fn read_entry_or_stale(
         &self,
         step: MirrorStep,
         anonymous_request: Option<MirrorRequest>,
     ) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let request = self.request(step.clone(), None);
         let mut pending_response =
-            Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
+            Box::pin(self.source.clone().read_entry(self.mirrors.cache.clone(), request));
         let result = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, pending_response.as_mut())
             .await
         {
@@ -485,7 +486,7 @@ impl<'a> MirrorHandler<'a> {
         };
         headers.insert(CACHE_CONTROL, directives);
         let Some(mut response) =
-            miss_as_none(self.get(&self.request_with(mirror_request, headers)).await)?
+            miss_as_none(self.read_entry(&self.request_with(mirror_request, headers)).await)?
         else {
             return Ok(None);
         };
@@ -496,8 +497,8 @@ impl<'a> MirrorHandler<'a> {
         Ok((!is_outage(response.head.status())).then_some(response))
     }
 
-    async fn get(&self, request: &Arc<ProxyRequest>) -> MirrorResult {
-        self.source.clone().get(self.mirrors.cache.clone(), request.clone()).await
+    async fn read_entry(&self, request: &Arc<ProxyRequest>) -> MirrorResult {
+        self.source.clone().read_entry(self.mirrors.cache.clone(), request.clone()).await
     }
 
     pub(super) fn request(

@@ -104,7 +104,7 @@ impl OriginService {
             Box::new(self.accounts.of_step(request, outgoing.method(), outgoing.headers()))
         });
         let mut response = match request.origin() {
-            Some(origin) => origin.send(request, outgoing.into_parts().0).await?,
+            Some(origin) => origin.make_entry(request, outgoing.into_parts().0).await?,
             None if request.route.settings.changes_caching() => {
                 Box::pin(self.send_with_route_rules(request, outgoing)).await?
             }

@@ -60,8 +60,8 @@ const MAX_HOST_BYTES: usize = 260;
 
 /// Handles the cache misses of a mirror's internal requests, which are not sent directly to the route's origins.
 pub(crate) trait StepOrigin: std::fmt::Debug + Send + Sync {
-    /// Sends `outgoing`, and returns once the response headers have arrived.
-    fn send(
+    /// Derives or fetches the response to `outgoing`, and returns once its headers are known.
+    fn make_entry(
         self: Arc<Self>,
         request: &ProxyRequest,
         outgoing: http::request::Parts,

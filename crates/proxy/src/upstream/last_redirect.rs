@@ -116,7 +116,7 @@ impl LastRedirect {
     /// Sends a `GET` directly to the remembered target, if that can serve it. Otherwise calls `ask_origin`, which sends the request to the
     /// origin and follows the redirects. Its argument is false if the origin has last answered without one. If the target rejects ranges,
     /// one caller gets a new target while the others wait.
-    pub(crate) async fn send<F: Future<Output = Result<FollowedResponse, OriginError>>>(
+    pub(crate) async fn download<F: Future<Output = Result<FollowedResponse, OriginError>>>(
         &self,
         client: &OriginClient,
         route: &Route,
@@ -201,7 +201,7 @@ impl OriginClient {
             Ok(followed)
         };
         let FollowedResponse { mut response, redirects, is_cross_server, .. } =
-            last_redirect.send(self, route, (&method, &headers), |_| origin_request).await?;
+            last_redirect.download(self, route, (&method, &headers), |_| origin_request).await?;
         let status = response.status();
         let settings = &route.settings;
         if !redirects.is_empty() {

@@ -9,7 +9,7 @@ use crate::upstream::{OriginError, RequestBody, no_body};
 
 impl OriginFetch {
     /// Sends the request, modified according to `self.plan`, to the key's previous owners, its current owner or the origin.
-    pub(super) async fn send(&mut self) -> Result<OriginResponse, OriginError> {
+    pub(super) async fn ask_next_hop(&mut self) -> Result<OriginResponse, OriginError> {
         let origins = &self.cache.origins;
         let request = &self.request;
         self.from_former_owner = false;

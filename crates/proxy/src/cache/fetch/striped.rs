@@ -57,7 +57,7 @@ impl OriginFetch {
     ) -> ControlFlow<ObtainedResponse, Option<Box<Result<OriginResponse, OriginError>>>> {
         let original_plan = self.plan.clone();
         self.plan = original_plan.for_first_byte();
-        let origin_result = self.send().await;
+        let origin_result = self.ask_next_hop().await;
         let flow = match origin_result {
             Ok(response) if !self.is_range_independent(&response) => {
                 match self.stripe_part(response).await {

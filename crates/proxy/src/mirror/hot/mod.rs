@@ -113,7 +113,7 @@ enum HotEntryBody {
 }
 
 impl MirrorService {
-    /// Looks up a bodiless request in this thread's table of recent responses. On `None`, the caller must use [`Self::get_for_client`].
+    /// Looks up a bodiless request in this thread's table of recent responses. On `None`, the caller must use [`Self::serve_client`].
     pub(crate) fn find_hot(
         &self,
         routes: &ArcSwap<Routes>,

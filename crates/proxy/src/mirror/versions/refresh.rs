@@ -96,7 +96,7 @@ impl MirrorService {
         let target = format!("{}{path}", client_request.route.settings.path);
         if let Some(request) =
             internal_request(client_request, route_and_credentials(client_request).1, &target, "")
-            && let Ok(response) = self.get(&request, preset, StepSource::Cache).await
+            && let Ok(response) = self.serve(&request, preset, StepSource::Cache).await
             && !response.result.served.is_from_cache()
             && let Some(mut body) = response.body.into_delivery()
         {

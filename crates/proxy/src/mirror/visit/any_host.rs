@@ -34,7 +34,7 @@ impl MirrorHandler<'_> {
         let Some(path) = self.unrewritten_path() else { return self.answer().await };
         let request =
             self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        match self.get(&Arc::new(request)).await {
+        match self.read_entry(&Arc::new(request)).await {
             Ok(response) if response.head.status().is_success() => Ok(self.rewrite_links(response)),
             // Fall back to the normal handling, which may generate the document from an artifact record.
             _ => self.answer().await,

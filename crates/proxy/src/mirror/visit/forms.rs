@@ -51,7 +51,7 @@ impl MirrorHandler<'_> {
             return Ok(None);
         };
         let other_visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-        let response = other_visit.run().await?;
+        let response = other_visit.resolve_and_send().await?;
         if response.head.status().as_u16() >= 400 {
             return Ok(None);
         }

@@ -229,7 +229,7 @@ impl MirrorHandler<'_> {
         };
         if self.client_request.method == Method::HEAD {
             return self
-                .fetch_named_body(name_entry)
+                .send_body(name_entry)
                 .await
                 .ok_or_log("the body of a name entry is unavailable");
         }

@@ -21,7 +21,7 @@ use crate::upstream::{OriginError, StatusClass};
 impl MirrorHandler<'_> {
     /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a
     /// response that has only headers, and refers to a shared body that is stored separately.
-    pub(super) async fn fetch_named_body(&self, mut name_entry: ProxyResponse) -> MirrorResult {
+    pub(super) async fn send_body(&self, mut name_entry: ProxyResponse) -> MirrorResult {
         if name_entry.result.reason == Some(Reason::OriginError) {
             Box::pin(self.use_complete_version(name_entry.head.headers_mut())).await;
         }
@@ -61,7 +61,7 @@ impl MirrorHandler<'_> {
             {
                 return Ok(join_name_and_body(name_entry, public_body));
             }
-            let body = self.get(&request).await?;
+            let body = self.read_entry(&request).await?;
             if !grants_access(&name_entry.head, &body.head) {
                 drop(body);
                 return self.fetch_unshared().await;
@@ -73,7 +73,7 @@ impl MirrorHandler<'_> {
                 let is_changing = body.head.status() == StatusCode::CONFLICT;
                 return if is_changing { Err(OriginError::Replaced.into()) } else { Ok(body) };
             }
-            name_entry = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
+            name_entry = self.read_entry(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
         }
     }
 
@@ -99,7 +99,7 @@ impl MirrorHandler<'_> {
     /// Fetches the file as an ordinary response, with headers and body in one cache entry. A mirror normally stores the body separately, so
     /// that it can be shared. This is the fallback for when the origin's headers do not identify the body.
     async fn fetch_unshared(&self) -> MirrorResult {
-        let (_, mut response) = self.get_or_stale(MirrorStep::Whole, None).await?;
+        let (_, mut response) = self.read_entry_or_stale(MirrorStep::Whole, None).await?;
         ResponseDependencies::prevent_reuse(&mut response);
         Ok(response)
     }

@@ -52,7 +52,8 @@ impl MirrorHandler<'_> {
         {
             return Ok(Some(fresh_entry));
         }
-        let revalidated_entry = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
+        let revalidated_entry =
+            self.read_entry(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
         Ok(self.has_body(&revalidated_entry.head).await.then_some(revalidated_entry))
     }
 

@@ -163,7 +163,7 @@ impl OwnModelVisit<'_> {
         };
         let (visit, _) =
             MirrorHandler::new(mirrors, &file_request, self.preset, *located, source.clone());
-        let response = finish(client, self.preset, visit.run().await?);
+        let response = finish(client, self.preset, visit.resolve_and_send().await?);
         let pull = Pull::from_response(client, self.preset, &self.place, &response.head);
         visit.count_pull(pull.as_ref());
         Ok(mark_as_derived(response, pull))

@@ -189,7 +189,7 @@ impl BypassHandler<'_> {
         if !matches!(locate(&request), MirrorRouting::Cached(_)) {
             return Ok(None);
         }
-        let mut response = self.mirrors.get(&request, self.preset, self.source.clone()).await?;
+        let mut response = self.mirrors.serve(&request, self.preset, self.source.clone()).await?;
         ResponseDependencies::prevent_reuse(&mut response);
         if response.head.status().is_success() {
             response.head.headers_mut().remove(LOCATION);

@@ -89,7 +89,7 @@ enum SubstituteReason {
 impl MirrorHandler<'_> {
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> MirrorResult {
-        let mut response_future = pin!(self.run());
+        let mut response_future = pin!(self.resolve_and_send());
         // Poll once first, so that a cache hit avoids the cost of the timer and the boxed fallback future.
         match poll_immediate(response_future.as_mut()).await {
             Some(Ok(response))
@@ -421,7 +421,7 @@ impl MirrorHandler<'_> {
     fn continue_in_background(&self) {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);
-        let response_future = self.source.clone().get(cache, request);
+        let response_future = self.source.clone().read_entry(cache, request);
         self.mirrors.background.spawn(async move { drop(response_future.await) });
     }
 }

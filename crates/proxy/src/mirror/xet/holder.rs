@@ -164,7 +164,7 @@ impl XetMirrorClient<'_> {
             let client = client.clone();
             let request = ProxyRequest::new(route.clone(), host, method, uri, headers, client);
             Ok::<_, XetError>(
-                self.mirrors.get(&Arc::new(request), preset, StepSource::Cache).await?,
+                self.mirrors.serve(&Arc::new(request), preset, StepSource::Cache).await?,
             )
         };
         let mut response = get(format!("{}{target}", route.settings.path).parse().ok()).await?;

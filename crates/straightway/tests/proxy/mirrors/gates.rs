@@ -13,8 +13,9 @@ use crate::process::Answer;
 
 const FILES: [&str; 5] = ["README.md", "config.json", "demo.bin", "one.bin", "two.bin"];
 const TOKENS: [&str; 4] = ["", "ann", "bob", "eve"];
-const GATES: [Option<&[&str]>; 4] = [None, Some(&["ann"]), Some(&["ann", "bob"]), Some(&["bob"])];
-const STEPS: usize = 30;
+const GATES: [Option<&[&str]>; 5] =
+    [None, None, Some(&["ann"]), Some(&["ann", "bob"]), Some(&["bob"])];
+const STEPS: usize = 20;
 
 #[derive(Debug, Clone, Copy)]
 struct Read {
@@ -74,6 +75,7 @@ impl Run<'_> {
             AuthCheck::Honest,
             AuthCheck::Honest,
             AuthCheck::AlwaysOk,
+            AuthCheck::AlwaysOk,
             AuthCheck::LoginPage,
             AuthCheck::Missing,
         ]);
@@ -85,7 +87,7 @@ impl Run<'_> {
             match self.random.below(12) {
                 0 => self.push(),
                 1 => self.move_gate(),
-                2 => {
+                2 | 5 => {
                     self.move_gate();
                     self.push();
                 }
@@ -159,9 +161,16 @@ impl Run<'_> {
             commit: random.one_of(&[None, None, Some(head), Some(head), Some(older)]),
             file,
         });
+        let reads =
+            [Read { token: random.one_of(&["ann", "bob"]), ..reads[0] }, reads[1], reads[2]];
+        // A stranger then tries what the first client has left behind.
+        let stranger = [Read { token: random.one_of(&["", "eve"]), method: "GET", ..reads[0] }];
         let is_concurrent = random.one_in(2);
         self.hub.state().is_down = is_outage;
-        for reads in reads.chunks(if is_concurrent { 3 } else { 1 }) {
+        for reads in reads.chunks(if is_concurrent { 3 } else { 1 }).chain([&stranger[..]]) {
+            if reads.len() == 1 && self.random.one_in(2) {
+                self.nodes[reads[0].node].wait_until_idle();
+            }
             let answers: Vec<_> = std::thread::scope(|scope| {
                 let name = &self.name;
                 let clients: Vec<_> = reads

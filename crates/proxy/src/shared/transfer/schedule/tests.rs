@@ -8,8 +8,7 @@ fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
         schedule.interests.insert(reader, ReaderInterest::new(slices, is_whole));
     }
     if let Some(is_reserve) = stream {
-        schedule.begin_stream(true);
-        schedule.stream = Some(WholeBodyStream { next_slice: 0, is_fallback: is_reserve });
+        schedule.begin_stream(is_reserve);
         assert_eq!(schedule.next_stream_action(), StreamAction::Receive(0));
     }
     schedule
