@@ -491,7 +491,7 @@ impl Proxy {
     /// `Vary` variants.
     pub fn before_purge<'a>(&'a self, purge: &'a Purge) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            self.cache.in_flight.mark_purged(purge);
+            self.mirrors.mark_purged(purge);
             match purge {
                 Purge::Key(key) => self.store.prepare_removal(key).await,
                 _ => false,
@@ -503,7 +503,7 @@ impl Proxy {
     /// `has_variants`. If it is true, this also removes the key's `Vary` variants. Returns the number of variants removed.
     pub fn after_purge<'a>(&'a self, purge: &'a Purge, has_variants: bool) -> BoxFuture<'a, u64> {
         Box::pin(async move {
-            self.cache.in_flight.mark_purged(purge);
+            self.mirrors.mark_purged(purge);
             match purge {
                 Purge::Key(key) if has_variants => self.store.remove_variants(key).await,
                 _ => 0,
@@ -513,7 +513,7 @@ impl Proxy {
 
     /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.
     pub fn after_soft_purge(&self, purge: &Purge) {
-        self.cache.in_flight.mark_purged(purge);
+        self.mirrors.mark_purged(purge);
     }
 
     /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
@@ -522,7 +522,7 @@ impl Proxy {
         if let Some(members) = &self.origins.members {
             members.note_purge(index);
         }
-        self.cache.in_flight.mark_purged(purge);
+        self.mirrors.mark_purged(purge);
     }
 
     /// Whether a fetch for `key` is in flight, so that its response may be stored soon.

@@ -2,6 +2,7 @@
 //!
 //! A fact has the time at which the node *asked*, in Unix milliseconds. Whatever is derived from it takes that time along as its `Age`, so
 //! no chain of derived entries outlasts one `ttl`. A lost fact only costs a request.
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,6 +24,9 @@ pub(super) struct HubFacts {
     pub(super) proofs: BoundedTable<Arc<OnceCell<Proof>>, MAX_FACTS>,
     /// When the hub has last refused a login.
     pub(super) refusals: BoundedTable<u64, MAX_FACTS>,
+    /// The time of the last purge since `started_ms`.
+    pub(super) purged_ms: AtomicU64,
+    pub(super) started_ms: u64,
 }
 
 /// The commit to which a branch or tag has pointed.

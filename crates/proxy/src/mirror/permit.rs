@@ -5,6 +5,7 @@
 //! pass as public. Without a proof, each file is asked for with its client's login.
 use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -24,7 +25,9 @@ use super::reader::{MirrorReader, NodePath};
 use super::send::{RequestDestination, ServiceCall};
 use super::tables::ListEnd;
 use crate::clock::now_ms;
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::reason::Reason;
+use crate::request::WARM_HEADER;
 use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER, parse_header,
 };
@@ -68,7 +71,7 @@ impl<'a> HubAccess<'a> {
             now_ms: now_ms(),
             ttl: self.reader.client_request.policy().default_lifetime.unwrap_or_default(),
             reset_ms: refused_ms
-                .max(mirrors.in_flight.last_purge_ms())
+                .max(mirrors.hub_facts.purged_ms.load(Ordering::Acquire))
                 .max(mirrors.store.soft_purges.newest_ms()),
         }
     }
@@ -126,8 +129,11 @@ impl<'a> HubAccess<'a> {
     async fn ask_once(self, question: Question, commit: &str, path: &NodePath) -> Proof {
         let ask = async move {
             let asked_ms = now_ms();
-            let request =
+            let mut request =
                 self.reader.request(path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+            // A low quota does not hold a proof back, because that saves clients a request for each file.
+            request.headers.remove(BACKGROUND_HEADER);
+            request.headers.remove(WARM_HEADER);
             let Some(step) = request.mirror_request.as_deref() else {
                 return Proof::NotGranted(asked_ms);
             };
@@ -177,15 +183,19 @@ impl<'a> HubAccess<'a> {
                 list = reader.list_table(repository, commit).await;
             }
         }
-        let list = match list.filter(|list| list.end == ListEnd::Complete) {
-            Some(list) => list,
-            None => Arc::new(self.reader.read_list(repository, commit, OnMissingPage::Fetch).await),
-        };
+        // No client waits for a list, because asking for its file is faster.
+        let is_background = client.client_request.headers.contains_key(BACKGROUND_HEADER);
+        if is_background && list.as_ref().is_none_or(|list| list.end != ListEnd::Complete) {
+            list = Some(Arc::new(
+                self.reader.read_list(repository, commit, OnMissingPage::Fetch).await,
+            ));
+        }
+        let Some(list) = list else { return Proof::Unanswered(now_ms()) };
         let Some(file) = first_large_file(SortedFiles::new(list.files.clone())) else {
-            return if list.end == ListEnd::Complete {
-                Proof::Granted(now_ms())
-            } else {
-                Proof::NotGranted(now_ms())
+            return match list.end {
+                ListEnd::Complete => Proof::Granted(now_ms()),
+                ListEnd::TooLong => Proof::NotGranted(now_ms()),
+                ListEnd::Missing(_) => Proof::Unanswered(now_ms()),
             };
         };
         match self.reader.locate(&format!(

@@ -108,8 +108,13 @@ impl HubAccess<'_> {
         let validity = self.validity();
         let described = described
             .map(|(age_secs, commit)| BranchHead { commit, asked_ms: validity.asked_ms(age_secs) });
-        // A centre may give its descriptions a shorter lifetime than this node's `ttl`.
-        if by_file.is_none() && self.reader.client_request.route.has_centre() {
+        // A description alone does not do if a forgotten purge may have outdated it, or if a centre may have given it a shorter lifetime.
+        let started_ms = self.reader.mirrors.hub_facts.started_ms;
+        let is_from_earlier_run =
+            described.as_ref().is_some_and(|head| head.asked_ms + 1000 < started_ms);
+        if by_file.is_none()
+            && (is_from_earlier_run || self.reader.client_request.route.has_centre())
+        {
             return None;
         }
         validity.branch_head(by_file.map(|(head, _)| head), described)
@@ -126,11 +131,14 @@ impl HubAccess<'_> {
             let age_ms = parse_header::<u64>(headers, &AGE).unwrap_or(0).saturating_mul(1000);
             let head =
                 BranchHead { commit: commit.to_owned(), asked_ms: asked_ms.saturating_sub(age_ms) };
-            self.reader
-                .mirrors
-                .hub_facts
-                .branches
-                .insert((self.fact_key(), &self.request.revision), head);
+            let branches = &self.reader.mirrors.hub_facts.branches;
+            let key = (self.fact_key(), &self.request.revision);
+            // A slow answer must not move the branch back.
+            if branches.get(&key).is_none_or(|(known, _)| {
+                known.asked_ms <= asked_ms || !self.validity().holds(known.asked_ms)
+            }) {
+                branches.insert(key, head);
+            }
         }
     }
 

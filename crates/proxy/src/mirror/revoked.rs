@@ -95,17 +95,14 @@ impl RevocationDetector {
             let now = Instant::now();
             let mut is_revoked = false;
             for scope in url_scope.into_iter().chain(repository_scope) {
-                match self.first_denials.get((scope, credentials)) {
-                    Some((first_denial, _)) => {
-                        is_revoked |= self
-                            .last_successes
-                            .get(scope)
-                            .is_some_and(|(last_success, _)| first_denial < last_success);
-                    }
-                    None => {
-                        self.first_denials.insert((scope, credentials), now);
-                        self.last_denials.insert(scope, now);
-                    }
+                if let Some((first_denial, _)) = self.first_denials.get((scope, credentials)) {
+                    is_revoked |= self
+                        .last_successes
+                        .get(scope)
+                        .is_some_and(|(last_success, _)| first_denial < last_success);
+                } else {
+                    self.first_denials.insert((scope, credentials), now);
+                    self.last_denials.insert(scope, now);
                 }
             }
             if is_revoked {

@@ -1,5 +1,8 @@
 //! [`MirrorService`]: the proxy layer that turns a client's request to a mirror into cache requests.
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use straightway_cache::Purge;
 
 use super::document_reader::DocumentReader;
 use super::early_bodies::EarlyBodies;
@@ -15,6 +18,7 @@ use super::served::IndexVersionTracker;
 use super::tables::Tables;
 use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
+use crate::clock::now_ms;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::shared::background::BackgroundTasks;
@@ -64,7 +68,7 @@ impl MirrorService {
             tables: Tables::default(),
             tokens: TokenCache::default(),
             early_bodies: EarlyBodies::default(),
-            hub_facts: HubFacts::default(),
+            hub_facts: HubFacts { started_ms: now_ms(), ..HubFacts::default() },
             redirects: RedirectCache::default(),
             denials: RevocationDetector::default(),
             document_reader: DocumentReader::new(),
@@ -72,6 +76,12 @@ impl MirrorService {
             lfs_links: LfsLinkCache::default(),
             index_versions: IndexVersionTracker::default(),
         }
+    }
+
+    /// Applies a purge to the fetches in flight, and ends what the node has learned from hubs.
+    pub(crate) fn mark_purged(&self, purge: &Purge) {
+        self.hub_facts.purged_ms.store(now_ms(), Ordering::Release);
+        self.in_flight.mark_purged(purge);
     }
 
     /// The cluster that this node is a member of.

@@ -306,7 +306,7 @@ async fn strip_error_body(
     head.headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
     let value = code.as_deref().and_then(|code| HeaderValue::from_str(code).ok());
     head.headers.extend(value.map(|value| (ERROR_CODE_HEADER, value)));
-    Ok(Response::from_parts(head, BodySource::Memory(bytes::Bytes::new())))
+    Ok(Response::from_parts(head, BodySource::Memory(Bytes::new())))
 }
 
 async fn read_body(

@@ -10,7 +10,6 @@ use straightway_cache::Purge;
 use straightway_caching::{CacheStatus, Failure, Stored};
 use tokio::sync::watch;
 
-use crate::clock::now_ms;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::CachedResponse;
 use crate::shared::transfer::purge_mark::PurgeMark;
@@ -85,7 +84,6 @@ pub(crate) struct InFlightTable {
     flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlightFetch>>>>,
     /// The number of purges and invalidations so far. Only changed while `flights` is locked.
     purge_count: AtomicU64,
-    last_purge_ms: AtomicU64,
 }
 
 /// A client's role in a collapsed (shared) fetch.
@@ -103,11 +101,6 @@ impl InFlightTable {
     /// between.
     pub(crate) fn purge_count(&self) -> u64 {
         self.purge_count.load(Ordering::Acquire)
-    }
-
-    /// The time of the last purge since the start, in Unix milliseconds.
-    pub(crate) fn last_purge_ms(&self) -> u64 {
-        self.last_purge_ms.load(Ordering::Acquire)
     }
 
     /// Joins an in-flight fetch of `key` for which `can_join` returns `true`, or else registers a new fetch. `purge_count` is the purge
@@ -174,7 +167,6 @@ impl InFlightTable {
     /// Marks the in-flight responses that match `purged`, so that they are neither shared with later requests nor stored.
     pub(crate) fn mark_purged(&self, purged: &Purge) {
         let flights = self.flights.lock();
-        self.last_purge_ms.store(now_ms(), Ordering::Release);
         self.purge_count.fetch_add(1, Ordering::AcqRel);
         for (key, flight) in flights
             .iter()

@@ -3,7 +3,8 @@ use straightway_testing::wait_until;
 
 use super::costs::mirror_of;
 use super::node::Mirror;
-use crate::origins::public_hub::PublicHub;
+use crate::origins::Reply;
+use crate::origins::public_hub::{PublicHub, commit_id};
 
 fn push(hub: &PublicHub, version: &str) {
     hub.push(
@@ -78,4 +79,54 @@ fn entries_that_are_derived_from_each_other_still_expire() {
     wait_until("the branch has moved and the right has ended", || {
         state() == ("new new".into(), [403; 2])
     });
+}
+
+#[test]
+fn a_restart_undoes_no_purge() {
+    let hub = PublicHub::start();
+    let mut mirror = mirror_of(&hub, "huggingface");
+    push(&hub, "old");
+    version_of(&mirror, "a.json");
+    push(&hub, "new");
+    let description = "/huggingface/api/models/org/m/revision/main";
+    wait_until("the description is older", || {
+        !matches!(mirror.get(description, &[]).header("age"), Some("0" | "1"))
+    });
+    mirror.request("PURGE", "/huggingface/org/m/resolve/main/a.json", &[]);
+    mirror.restart();
+    assert_eq!(version_of(&mirror, "a.json"), "new");
+}
+
+#[test]
+fn an_unrelated_write_resolves_no_branch_again() {
+    let hub = PublicHub::start();
+    let mirror =
+        Mirror::start(&(hub.route("huggingface") + &hub.route("npm")), &["--size", "64MiB"]);
+    push(&hub, "old");
+    version_of(&mirror, "a.json");
+    push(&hub, "new");
+    hub.origin.answers("/-/v1/login", [Reply::ok("{}")]);
+    assert_eq!(
+        mirror.node.client().request("POST", "/npm/-/v1/login", &[], Some(b"{}")).unwrap().status,
+        200
+    );
+    assert_eq!(version_of(&mirror, "b.bin"), "old");
+}
+
+#[test]
+fn a_slow_answer_does_not_move_a_branch_back() {
+    let hub = PublicHub::start();
+    let mirror = mirror_of(&hub, "huggingface");
+    push(&hub, "old");
+    push(&hub, "new");
+    hub.origin.answers("/api/models/org/m/revision/main", [Reply::status(500)]);
+    let (slow, hold) = Reply::ok("{}").with(format!("x-repo-commit: {}", commit_id(0))).held();
+    hub.origin.answers("/org/m/resolve/main/a.json", [slow]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| mirror.request("HEAD", "/huggingface/org/m/resolve/main/a.json", &[]));
+        hub.origin.wait_for("/org/m/resolve/main/a.json", |asked| !asked.is_empty());
+        assert_eq!(version_of(&mirror, "b.bin"), "new");
+        hold.release();
+    });
+    assert_eq!(version_of(&mirror, "c.bin"), "new");
 }
