@@ -175,3 +175,8 @@ impl Hasher {
         Digest { algorithm: self.expected.algorithm, bytes }
     }
 }
+
+/// Whether a text consists of this many hexadecimal digits.
+pub(crate) fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

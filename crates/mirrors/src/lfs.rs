@@ -3,8 +3,8 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::digest::is_hex;
 use crate::hub_path::is_repository;
-use crate::preset::is_hex;
 
 /// The media type of the batch API.
 pub const LFS_JSON: &str = "application/vnd.git-lfs+json";

@@ -495,8 +495,3 @@ pub(crate) fn percent_decode(text: &str) -> std::borrow::Cow<'_, str> {
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
-
-/// Whether a text consists of this many hexadecimal digits.
-pub(crate) fn is_hex(text: &str, digits: usize) -> bool {
-    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}

@@ -3,8 +3,9 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, Response};
 use sha1::{Digest as _, Sha1};
 
+use crate::digest::is_hex;
 use crate::hub_path::{COMMIT_HEADER, is_repository, revision_of_file, split_kind};
-use crate::preset::{header, is_hex};
+use crate::preset::header;
 
 /// Converts `[datasets/][OWNER/]NAME/raw/REVISION/FILE` to the corresponding `resolve/` path.
 pub fn raw_to_resolve_path(path: &str) -> Option<String> {

@@ -5,8 +5,9 @@ use http::header::LINK;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
+use crate::digest::is_hex;
 use crate::hub_path::{COMMIT_HEADER, is_repository};
-use crate::preset::{Preset, UpstreamLocation, header, is_hex, no_store_response, percent_decode};
+use crate::preset::{Preset, UpstreamLocation, header, no_store_response, percent_decode};
 
 pub(super) const ERROR_CODE_HEADER: &str = "x-error-code";
 /// The `x-error-code` value for a missing file or folder in an accessible repository.

@@ -1,9 +1,7 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
-use crate::digest::{Algorithm, Digest};
+use crate::digest::{Algorithm, Digest, is_hex};
 use crate::lookup::{IndexEntry, Search, search_file_prefix, search_lines};
-use crate::preset::{
-    Preset, PresetInfo, UpstreamLocation, file_name, is_hex, parent, percent_decode,
-};
+use crate::preset::{Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode};
 use crate::resource::{FreshnessClass, Resource};
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile, PathAction};

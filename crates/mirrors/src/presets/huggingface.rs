@@ -3,7 +3,7 @@ use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
-use crate::digest::{Algorithm, Digest};
+use crate::digest::{Algorithm, Digest, is_hex};
 use crate::hub::raw_to_resolve_path;
 use crate::hub_path::{
     COMMIT_HEADER, COMMIT_QUERY, is_repository, is_valid_name, parse_api_path, pin_to_commit,
@@ -11,7 +11,7 @@ use crate::hub_path::{
 };
 use crate::lfs::LfsObject;
 use crate::preset::{
-    Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header, is_hex,
+    Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
     no_store_response, percent_decode,
 };
 use crate::read_only::ReadOnlyPost;

@@ -2,11 +2,11 @@
 use http::Response;
 use serde::Deserialize;
 
-use crate::digest::{Algorithm, Digest};
+use crate::digest::{Algorithm, Digest, is_hex};
 use crate::document::Rewrite;
 use crate::lookup::{IndexEntry, IndexLookup, Search, search_around, search_document};
 use crate::preset::{
-    Origin, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, is_hex, no_store_response,
+    Origin, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, no_store_response,
     percent_decode,
 };
 use crate::read_only::ReadOnlyPost;

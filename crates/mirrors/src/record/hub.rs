@@ -8,13 +8,12 @@ use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
 use super::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
 use super::rules::{KindRules, PackagePage};
-use crate::digest::Algorithm;
+use crate::digest::{Algorithm, is_hex};
 use crate::entry::fields_of;
 use crate::hub::{
     FileTable, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner, TableRow,
 };
 use crate::hub_path::{COMMIT_HEADER, is_repository};
-use crate::preset::is_hex;
 
 pub(super) struct ModelRules;
 
