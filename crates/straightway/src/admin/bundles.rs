@@ -10,7 +10,7 @@ use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::{Body as _, Frame, Incoming};
 use serde::Serialize;
 use straightway_artifacts::Requester;
 use straightway_artifacts::bundle::ImportReport;
@@ -52,6 +52,9 @@ static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 /// Maximum size in bytes of an export request. It is large because an incremental export may list every file that earlier bundles already
 /// contain.
 const MAX_REQUEST_BYTES: usize = 2048 * MAX_VERSION_FILES;
+/// Export requests that may be longer than this are read and prepared one at a time, to limit their memory.
+const MAX_SHORT_REQUEST_BYTES: u64 = 16 << 20;
+static LONG_REQUEST_LOCK: Semaphore = Semaphore::const_new(1);
 /// Maximum number of artifact versions listed in a message to the user.
 const MAX_LISTED_VERSIONS: usize = 50;
 /// Maximum number of warning headers in an export response. Clients accept at most 100 headers, and the response also needs one for each
@@ -76,6 +79,10 @@ pub(super) async fn export(
 ) -> Result<Response<AdminBody>, Problem> {
     let (head, body) = request.into_parts();
     let (proxy, mut operator, permit) = admit(node, &head)?;
+    let _long_request_permit = match body.size_hint().upper() {
+        Some(..=MAX_SHORT_REQUEST_BYTES) => None,
+        _ => Some(with_keepalive(&head.extensions, LONG_REQUEST_LOCK.acquire()).await),
+    };
     let export_request: ExportRequest =
         read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
     if let Some(host) = &export_request.host {

@@ -20,6 +20,7 @@ mod keeps;
 mod known;
 mod last_good;
 mod lfs;
+mod long_exports;
 mod name_rules;
 mod names;
 mod node;
