@@ -50,7 +50,7 @@ impl<'a> MirrorReader<'a> {
     ) -> Option<Arc<ListTable>> {
         let head = self.stored_head(&self.locate(&repository.list_path(commit))?).await?;
         // A purge may have removed a later page.
-        let version = (version_of(&head.headers), self.mirrors.in_flight.purge_count());
+        let version = (version_of(&head.headers), self.mirrors.in_flight.query_purge_count());
         let tables = &self.mirrors.tables.lists;
         let make = || async {
             let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
@@ -61,7 +61,10 @@ impl<'a> MirrorReader<'a> {
         };
         let table = tables.find_or_make(&head.key, version, make()).await?;
         if let ListEnd::Missing(path) = &table.end
-            && self.page(path, OnMissingPage::Fail).await.is_some()
+            && self.page(path, OnMissingPage::Fail).await.is_some_and(|page| {
+                table.malformed_version.is_none()
+                    || table.malformed_version.as_ref() != version_of(page.head.headers())
+            })
         {
             tables.remove(&head.key);
             return tables.find_or_make(&head.key, version, make()).await;
@@ -79,6 +82,7 @@ impl<'a> MirrorReader<'a> {
         let mut rows = Vec::new();
         let mut pages = Vec::new();
         let mut memory_bytes = 0;
+        let mut malformed_version = None;
         let mut next_path = Some(repository.list_path(commit));
         let end = loop {
             let Some(path) = next_path else { break ListEnd::Complete };
@@ -89,18 +93,23 @@ impl<'a> MirrorReader<'a> {
                 break ListEnd::Missing(path);
             };
             next_path = repository.next_page(commit, page.head.headers());
+            let version = version_of(page.head.headers()).cloned();
             let page = read_to_vec(page, ListingScanner::MAX_PAGE_BYTES).await;
             let page_rows = match page.map(|page| TableRow::parse_page(&page, pages.len())) {
                 Ok(Ok(page_rows)) => page_rows,
                 Err(ReadFailure::TooLong) => break ListEnd::TooLong,
-                _ => break ListEnd::Missing(path),
+                Err(_) => break ListEnd::Missing(path),
+                Ok(Err(_)) => {
+                    malformed_version = version;
+                    break ListEnd::Missing(path);
+                }
             };
             memory_bytes += page_rows.iter().map(TableRow::memory_bytes).sum::<usize>();
             rows.extend(page_rows);
             pages.push(path);
             tokio::task::yield_now().await;
         };
-        ListTable { files: Arc::new(FileTable::new(rows)), pages, end }
+        ListTable { files: Arc::new(FileTable::new(rows)), pages, end, malformed_version }
     }
 
     /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.

@@ -19,6 +19,9 @@ use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
 use crate::route::spelling;
 
+/// The table of a record with more files is made on another thread, because it would delay this thread's clients.
+const MAX_INLINE_FILES: usize = 256;
+
 pub(super) struct RecordReader<'a> {
     pub(super) reader: MirrorReader<'a>,
     pub(super) kind: RecordKind,
@@ -109,7 +112,17 @@ impl<'a> RecordReader<'a> {
         // Rows refer to files by index, so a table fits only the parsed copy that it was made from.
         let version = (self.records.generation, std::ptr::from_ref(record).addr());
         let make = async {
-            let table = RecordTable::new(record);
+            let table = if record.files.len() <= MAX_INLINE_FILES {
+                RecordTable::new(record)
+            } else {
+                let records = self.records.clone();
+                let index = records
+                    .versions
+                    .iter()
+                    .position(|other| std::ptr::eq(&raw const other.artifact, record))?;
+                let build = move || RecordTable::new(&records.versions[index].artifact);
+                tokio::task::spawn_blocking(build).await.ok()?
+            };
             let bytes = table.files.memory_bytes();
             Some((table, bytes))
         };

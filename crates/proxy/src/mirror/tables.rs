@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::{Arc, Weak};
 
+use http::HeaderValue;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
@@ -38,6 +39,8 @@ pub(super) struct ListTable {
     /// The paths of the pages that were read.
     pub(super) pages: Vec<String>,
     pub(super) end: ListEnd,
+    /// The `ETag` or date of the missing page, if that is stored but malformed. Reading it again would not help.
+    pub(super) malformed_version: Option<HeaderValue>,
 }
 
 /// Why no further page of a list was read. Only a complete list proves that a file is absent.

@@ -84,6 +84,7 @@ pub(crate) struct InFlightTable {
     flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlightFetch>>>>,
     /// The number of purges and invalidations so far. Only changed while `flights` is locked.
     purge_count: AtomicU64,
+    query_purge_count: AtomicU64,
 }
 
 /// A client's role in a collapsed (shared) fetch.
@@ -101,6 +102,11 @@ impl InFlightTable {
     /// between.
     pub(crate) fn purge_count(&self) -> u64 {
         self.purge_count.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of purges that may have removed a URL with a query, such as a later page of a list.
+    pub(crate) fn query_purge_count(&self) -> u64 {
+        self.query_purge_count.load(Ordering::Acquire)
     }
 
     /// Joins an in-flight fetch of `key` for which `can_join` returns `true`, or else registers a new fetch. `purge_count` is the purge
@@ -168,6 +174,12 @@ impl InFlightTable {
     pub(crate) fn mark_purged(&self, purged: &Purge) {
         let flights = self.flights.lock();
         self.purge_count.fetch_add(1, Ordering::AcqRel);
+        let may_have_query = match purged {
+            Purge::Key(key) => key.contains('?'),
+            Purge::Prefix(prefix) if prefix.contains('#') => prefix.contains('?'),
+            _ => true,
+        };
+        self.query_purge_count.fetch_add(may_have_query.into(), Ordering::AcqRel);
         for (key, flight) in flights
             .iter()
             .flat_map(|(key, key_flights)| key_flights.iter().map(move |flight| (key, flight)))

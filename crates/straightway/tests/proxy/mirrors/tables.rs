@@ -36,6 +36,8 @@ fn a_long_list_is_not_prefetched_and_is_read_once_when_it_is_stored() {
     assert_eq!(["d/218", "none"].map(status), [200, 404]);
 
     let reads = || mirror.node.stats()["cache"]["hits"].as_u64().unwrap();
+    mirror.request("PURGE", &file("main", "other"), &[]);
+    mirror.request("POST", "/huggingface/api/models/org/m/revision/main", &[]);
     let before = reads();
     assert_eq!(status("d/217"), 200);
     assert!((1..20).contains(&(reads() - before)), "{before} {}", reads());
@@ -87,4 +89,26 @@ fn a_long_description_resolves_its_branch_until_it_is_replaced() {
         hub.intercept(|_| Some(Reply::status(503)));
         mirror.check(&file("next", "a"), &[], body.as_bytes());
     }
+}
+
+#[test]
+fn a_list_with_a_malformed_page_is_read_once() {
+    let hub = Publisher::start();
+    let paths: Vec<_> = (0..64).map(|number| number.to_string()).collect();
+    let files: Vec<_> = paths.iter().map(|path| (path.as_str(), path.as_bytes())).collect();
+    let commit = hub.push_model("org/m", &files);
+    hub.intercept(|asked| asked.target.ends_with("cursor=31").then(|| Reply::ok("{}")));
+    let mirror = Mirror::start(&hub.routes(), &["--size", "64MiB"]);
+    mirror.check(&file("main", "0"), &[], b"0");
+    let list = format!("/huggingface/api/models/org/m/tree/{commit}?recursive=true&expand=false");
+    for page in 1..32 {
+        mirror.try_get(&format!("{list}&cursor={page}"), &[]).unwrap();
+    }
+    mirror.wait_until_idle();
+    hub.intercept(|_| Some(Reply::status(503)));
+    let [first, second] = ["60", "61"].map(|name| {
+        assert_eq!(mirror.request("HEAD", &file(&commit, name), &[]).status, 200);
+        mirror.node.stats()["cache"]["hits"].as_u64().unwrap()
+    });
+    assert!(second - first < 30, "{first} {second}");
 }
