@@ -105,9 +105,9 @@ impl<'a> Pager<'a> {
         self.request.prefix.strip_prefix(folder.as_str()).unwrap_or_default()
     }
 
-    /// Whether the page begins before all files of `folder`, and its prefix covers them.
+    /// Whether the page begins before all files of `folder` that match the prefix.
     pub fn covers(&self, folder: &ModelFolder) -> bool {
-        self.prefix_in(folder).is_empty() && self.position() <= folder.as_str()
+        self.position() <= folder.as_str() || self.position() <= self.request.prefix.as_str()
     }
 
     /// Whether the page shows only the names of subfolders, and not their files.

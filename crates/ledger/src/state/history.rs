@@ -164,7 +164,8 @@ impl History {
         self.trim();
     }
 
-    fn unsorted(&self) -> impl Iterator<Item = &HistoryEntry> {
+    /// The history's entries in any order, without copying them.
+    pub fn unsorted(&self) -> impl Iterator<Item = &HistoryEntry> {
         self.lanes.values().flat_map(|lane| &lane.entries).map(|(entry, _)| entry)
     }
 

@@ -94,6 +94,7 @@ struct WarmCheck {
     is_kept: AtomicBool,
     is_verified: AtomicBool,
     has_wrong_digest: AtomicBool,
+    has_silent_owner: AtomicBool,
 }
 
 pub(crate) async fn check(
@@ -148,12 +149,14 @@ pub(crate) async fn can_serve(
     mirrors: &Arc<MirrorService>,
     request: &Arc<ProxyRequest>,
 ) -> Option<bool> {
-    let source = StepSource::DryRun(WarmCheck::new(mirrors, Instant::now()));
+    let visit = WarmCheck::new(mirrors, Instant::now());
+    let source = StepSource::DryRun(visit.clone());
     let result = mirrors.serve(request, request.preset()?, source).await;
     if result.is_ok_and(|response| response.head.status().as_u16() < 400) {
         return Some(true);
     }
     let sees_all_caches = !mirrors.store.is_stalled()
+        && !visit.has_silent_owner.load(Relaxed)
         && mirrors
             .bodies
             .members()
@@ -181,6 +184,7 @@ impl WarmCheck {
             is_kept: AtomicBool::new(false),
             is_verified: AtomicBool::new(false),
             has_wrong_digest: AtomicBool::new(false),
+            has_silent_owner: AtomicBool::new(false),
         })
     }
 
@@ -203,6 +207,7 @@ impl WarmCheck {
         let response = match self
             .find_at_owner(request)
             .await
+            .inspect_err(|_| self.has_silent_owner.store(true, Relaxed))
             .ok_or_log("the owner does not check a response")
             .flatten()
         {

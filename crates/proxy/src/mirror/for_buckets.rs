@@ -5,7 +5,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::record::encoded_path;
-use straightway_mirrors::{HubQuery, HubRequest, ListingScanner};
+use straightway_mirrors::{HubQuery, HubRepository, HubRequest, ListingScanner};
 
 use super::document_reader::{DocumentError, MAX_DESCRIPTION_BYTES};
 use super::lists::ACCEPT_TABLE;
@@ -28,6 +28,8 @@ pub struct StoredFileFilter {
     record: Option<Arc<RecordTable>>,
     names: NameKeys,
     revisions: Vec<String>,
+    /// The beginning of the keys of the commit's files, with the repository spelled as in the record.
+    commit_prefix: String,
 }
 
 impl StoredFileFilter {
@@ -36,12 +38,17 @@ impl StoredFileFilter {
         self.record.as_ref().is_some_and(|record| record.is_omitted(path))
     }
 
+    /// Whether the file is kept as a part of this commit, even if it is lost.
+    pub fn is_kept(&self, path: &str) -> bool {
+        let key = format!("{}{}", self.commit_prefix, spelling::path(&encoded_path(path)));
+        !self.is_omitted(path) && self.mirrors.store.is_kept_anywhere(&key)
+    }
+
     /// Whether the file is worth a call of [`Proxy::can_serve`](crate::Proxy::can_serve).
     pub fn may_be_stored(&self, path: &str) -> bool {
-        let is_omitted = self.is_omitted(path);
         // A member does not know the keys of the others, and a record may spell the repository in another case.
-        if self.mirrors.members().is_some() || self.record.is_some() && !is_omitted {
-            return !is_omitted;
+        if self.mirrors.members().is_some() || self.record.is_some() && !self.is_omitted(path) {
+            return true;
         }
         let NameKeys { prefix, suffixes } = &self.names;
         let has_name = |file: &str| {
@@ -82,8 +89,10 @@ impl MirrorService {
         request.client.takes_mapped = false;
         let ProxyResponse { head, body, result } =
             self.serve_client(&Arc::new(request), preset).await?;
-        // In a bucket, a folder that does not exist is empty.
-        if is_list && HubRequest::is_absent(head.status(), head.headers()) {
+        // In a bucket, a folder that does not exist is empty. The root must exist, and so must a later page, which is no `Tree`.
+        let is_subfolder =
+            matches!(&question, Some(HubQuery::Tree { folder, .. }) if !folder.is_empty());
+        if is_subfolder && HubRequest::is_absent(head.status(), head.headers()) {
             return Ok((Response::new(Bytes::from_static(b"[]")), result));
         }
         let bytes = match body {
@@ -111,14 +120,17 @@ impl MirrorService {
         let reader = self.bucket_reader(client_request);
         let HubRequest { repository, revision, .. } = hub_request(reader)?;
         let mut record = None;
+        let mut recorded_name = repository.clone();
         if let Some(records) = RecordReader::load_for_model(reader, &repository).await
             && let Some(version) = records.version(&revision).await
         {
             record = records.table(&version.artifact).await;
+            recorded_name = HubRepository::from_name(&version.artifact.repository);
         }
         let names = NameKeys::new(reader, &repository)?;
         let revisions = names.revisions(&self.store, Some(&revision)).await;
-        Some(StoredFileFilter { mirrors: self.clone(), record, names, revisions })
+        let commit_prefix = format!("{}{revision}/", NameKeys::new(reader, &recorded_name)?.prefix);
+        Some(StoredFileFilter { mirrors: self.clone(), record, names, revisions, commit_prefix })
     }
 
     /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements

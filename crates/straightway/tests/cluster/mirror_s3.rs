@@ -2,6 +2,7 @@
 use straightway_testing::http::Client;
 
 use crate::nodes::Nodes;
+use crate::scripted::Reply;
 use crate::scripted::publisher::Publisher;
 use crate::scripted::s3::{S3Client, elements};
 use crate::scripted::site::Site;
@@ -100,4 +101,38 @@ fn offline_members_list_the_same_files_with_the_date_of_their_import() {
     }
     dates.dedup();
     assert!(dates.len() == 1 && dates[0].as_str() > "2011", "{dates:?}");
+}
+
+#[test]
+fn an_offline_cluster_finds_the_stored_file_among_thousands_of_excluded_ones() {
+    let hub = Publisher::start();
+    let commit = hub.push_model("org/m", &[("a", b"1"), ("x/z", b"2")]);
+    let list = format!("/hub/api/models/org/m/tree/{commit}?recursive=true&expand=false");
+    let origin = hub.origin.url().trim_start_matches("http://").parse().unwrap();
+    let mut entries = Client::connect(origin).unwrap().get(&list).unwrap().json();
+    // More than a listing may look up one by one.
+    let absent = (0..2500).map(|number| serde_json::json!({ "type": "file", "path": format!("x/{number}"), "size": 1, "oid": commit }));
+    entries.as_array_mut().unwrap().splice(1..1, absent);
+    hub.intercept(move |asked| (asked.target == list).then(|| Reply::ok(entries.to_string())));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let settings = format!("s3 = '127.0.0.1:0'\n{}", hub.routes());
+    std::fs::write(&file, &settings).unwrap();
+    let mut nodes = Nodes::start_with(3, &["--config", file.path().to_str().unwrap()]);
+    let warm = ["warm", "huggingface:org/m", "--keep", "forever", "--exclude", "x/"];
+    nodes.wait_for("the model is kept", |nodes| nodes.cli(0, &warm).status.success());
+    let fetched = format!("/huggingface/org/m/resolve/{commit}/x/z");
+    assert_eq!(nodes.get(0, &fetched, &[]).status, 200);
+    assert!(nodes.cli(0, &["warm", &fetched]).status.success());
+    std::fs::write(&file, format!("offline = true\n{settings}")).unwrap();
+    for at in 0..3 {
+        nodes.kill(at);
+        nodes.restart(at);
+    }
+    nodes.wait_until_all_hear_each_other();
+    let mut keys = Vec::new();
+    nodes.wait_for("the member has a majority", |nodes| {
+        keys = S3Client::anonymous(nodes.node(0)).list("org/m/");
+        keys != ["ServiceUnavailable"]
+    });
+    assert_eq!(keys, ["org/m/a", "org/m/x/z"]);
 }

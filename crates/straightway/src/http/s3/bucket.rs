@@ -163,13 +163,12 @@ impl<'a> MirrorBucket<'a> {
             }
             let request = self.build_request(parts)?;
             let response = self.proxy.read_document(&request).await;
-            let (mut response, result) = response.map_err(|error| {
+            let (response, result) = response.map_err(|error| {
                 self.record_subrequest(ProxyCacheOutcome::Failed, Some(Reason::OriginError));
                 refusal::from_document_error(&error)
             })?;
             self.record_subrequest(result.served, result.reason);
             if response.status() == StatusCode::OK {
-                response.extensions_mut().insert(result);
                 return Ok((response, target));
             }
             let Some((redirect_target, hub_request)) = self.parse_redirect(response.headers())

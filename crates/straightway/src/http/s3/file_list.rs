@@ -2,7 +2,6 @@
 use http::Method;
 use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{HubRepository, SortedFiles, TableRow};
-use straightway_proxy::{CacheResult, Reason};
 use straightway_s3::{ErrorCode, S3Error};
 
 use super::bucket::MirrorBucket;
@@ -19,8 +18,6 @@ pub(super) struct FileListReader<'a> {
     /// `COMMIT[/FOLDER]`, percent-encoded.
     tree: String,
     is_recursive: bool,
-    /// Whether the hub has failed to supply the last page, so that the mirror has answered in its place.
-    pub(super) is_in_outage: bool,
     /// The path and query of the next page, or `None` after the last page.
     next_target: Option<String>,
     page_count: usize,
@@ -49,7 +46,6 @@ impl<'a> FileListReader<'a> {
             repository,
             tree,
             is_recursive,
-            is_in_outage: false,
             next_target: Some(target),
             page_count: 0,
             table: None,
@@ -108,10 +104,6 @@ impl<'a> FileListReader<'a> {
         if let Some(request) = self.bucket.parse_target(&target) {
             self.repository = request.repository;
         }
-        self.is_in_outage = page
-            .extensions()
-            .get::<CacheResult>()
-            .is_some_and(|result| result.reason == Some(Reason::OriginError));
         self.table = page.extensions_mut().remove();
         if self.table.is_some() {
             return Ok(Vec::new());

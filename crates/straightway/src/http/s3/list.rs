@@ -9,7 +9,7 @@ use straightway_mirrors::ArtifactName;
 use straightway_s3::{
     ErrorCode, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope, S3Error,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::bucket::MirrorBucket;
@@ -107,14 +107,19 @@ async fn add_files(
     is_requested: bool,
 ) -> Result<(), S3Error> {
     let model = match PinnedModel::open(bucket, folder, None).await {
-        Err(error) if error.code == ErrorCode::NoSuchKey => return Ok(()),
+        Err(error) if is_surely_absent(&error) => return Ok(()),
         result => result?,
     };
     match Box::pin(ModelLister::add_files(bucket, &model, folder, pager, is_requested)).await {
         Ok(()) => model.renew_pin().await,
-        Err(error) if error.code == ErrorCode::NoSuchKey && !model.is_branch_or_tag() => Ok(()),
+        Err(error) if is_surely_absent(&error) && !model.is_branch_or_tag() => Ok(()),
         Err(error) => Err(model.add_commit_context(error)),
     }
+}
+
+/// A model that has become private must not look empty, or `sync --delete` would remove the client's copy.
+fn is_surely_absent(error: &S3Error) -> bool {
+    error.code == ErrorCode::NoSuchKey && *error != refusal::unknown_or_private_model()
 }
 
 /// Fills in missing `ETag`s with `HEAD` requests, because the hub omits digests from a gated model's public listing. They stay empty if the
@@ -182,16 +187,17 @@ async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool
     false
 }
 
+pub(super) async fn lock_inventory() -> Result<SemaphorePermit<'static>, S3Error> {
+    let permit = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await;
+    let message = "too many clients search the stored models; try again, or use a longer prefix";
+    permit.ok().and_then(Result::ok).ok_or_else(|| S3Error::new(ErrorCode::SlowDown, message))
+}
+
 async fn stored_versions(
     bucket: &MirrorBucket<'_>,
     prefix: &str,
 ) -> Result<Vec<StoredVersion>, S3Error> {
-    let Ok(permit) = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await else {
-        return Err(S3Error::new(
-            ErrorCode::SlowDown,
-            "too many clients list the stored models; use the prefix ORG/MODEL/",
-        ));
-    };
+    let permit = lock_inventory().await?;
     let repository = prefix.split('@').next().unwrap_or_default().to_owned();
     let name = ArtifactName { kind: bucket.preset, repository, version: None, is_beginning: true };
     let root = bucket.route.root();

@@ -48,7 +48,7 @@ impl<'a> PinnedModel<'a> {
         }
         let repository = HubRepository::from_name(folder.repository());
         if let Some(mut commit) = Commit::from_id(folder.revision()) {
-            apply_site_date(bucket, folder, None, &mut commit).await;
+            apply_site_date(bucket, folder.repository(), None, &mut commit).await;
             return Ok(Self { bucket, repository, commit, pin: None });
         }
         let model = folder.repository().to_ascii_lowercase();
@@ -62,11 +62,11 @@ impl<'a> PinnedModel<'a> {
             commit
         } else {
             let tag = Some(folder.revision());
-            let mut latest_commit = newest_commit(bucket, folder, file).await?;
+            let (mut latest_commit, name) = newest_commit(bucket, folder, file).await?;
             // A version that arrives during the wait has the same date, so no client may get the earlier one.
-            if apply_site_date(bucket, folder, tag, &mut latest_commit).await {
-                latest_commit = newest_commit(bucket, folder, file).await?;
-                apply_site_date(bucket, folder, tag, &mut latest_commit).await;
+            if apply_site_date(bucket, &name, tag, &mut latest_commit).await {
+                latest_commit = newest_commit(bucket, folder, file).await?.0;
+                apply_site_date(bucket, &name, tag, &mut latest_commit).await;
             }
             pins.propose(&pin_name, &latest_commit).await.map_err(refusal::from_pin_error)?
         };
@@ -171,12 +171,12 @@ pub(super) fn etag_in(headers: &HeaderMap) -> Option<String> {
 /// `sync` compares the date with the time of its last download, so it is rounded up. It must also have passed, or s5cmd skips the files.
 async fn apply_site_date(
     bucket: &MirrorBucket<'_>,
-    folder: &ModelFolder,
+    repository: &str,
     tag: Option<&str>,
     commit: &mut Commit,
 ) -> bool {
     let artifacts = &bucket.exchange.node().artifacts;
-    let since_ms = artifacts.current_since_ms(&bucket.route, folder.repository(), &commit.id, tag);
+    let since_ms = artifacts.current_since_ms(&bucket.route, repository, &commit.id, tag);
     let Some(Ok(seconds)) = since_ms.map(|ms| u32::try_from(ms / 1000 + 1)) else { return false };
     let wait = Duration::from_secs(seconds.into()).saturating_sub(Duration::from_millis(now_ms()));
     if wait > MAX_DATE_WAIT {
@@ -190,25 +190,28 @@ async fn apply_site_date(
     true
 }
 
-/// Resolves the folder's branch or tag to its current commit.
+/// Resolves the folder's branch or tag to its current commit. Also returns the repository's present name.
 async fn newest_commit(
     bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,
     file: Option<&str>,
-) -> Result<Commit, S3Error> {
+) -> Result<(Commit, String), S3Error> {
     let api_path = HubRepository::from_name(folder.repository()).api_path();
     let target = format!("{api_path}/revision/{}", folder.encoded_revision());
-    let commit = match (bucket.fetch(Method::GET, target).await, file) {
-        (Ok((description, _)), _) => Commit::from_revision_json(description.body()),
+    let (commit, target) = match (bucket.fetch(Method::GET, target).await, file) {
+        (Ok((description, target)), _) => (Commit::from_revision_json(description.body()), target),
         // Fall back to the commit in the file's headers. During a hub outage, the file may be cached even though the model's metadata is
         // not.
         (Err(_), Some(file)) => {
-            let (head, _) = bucket.fetch(Method::HEAD, folder.hub_path(file)).await?;
-            HubRequest::commit_of(head.headers()).and_then(Commit::from_id)
+            let (head, target) = bucket.fetch(Method::HEAD, folder.hub_path(file)).await?;
+            (HubRequest::commit_of(head.headers()).and_then(Commit::from_id), target)
         }
         (Err(error), None) => return Err(error),
     };
-    commit.ok_or_else(|| {
+    let name = bucket
+        .parse_target(&target)
+        .map_or_else(|| folder.repository().to_owned(), |request| request.repository.full_name());
+    commit.map(|commit| (commit, name)).ok_or_else(|| {
         unavailable("the hub names no commit for this revision; use ORG/MODEL@COMMIT")
     })
 }

@@ -1,19 +1,29 @@
 //! [`ModelLister`]: adds one model's files to a page of a listing. It reads only the folders that the prefix needs, and leaves out the
-//! files that the node could not deliver.
+//! files that an offline node could not deliver.
+use std::collections::HashSet;
+
 use http::Method;
 use straightway_mirrors::record::{encoded_path, is_safe_path};
-use straightway_mirrors::{HubRepository, ListedFile, TableRow};
+use straightway_mirrors::{ArtifactName, HubRepository, ListedFile, TableRow};
 use straightway_proxy::StoredFileFilter;
 use straightway_s3::{ErrorCode, FileInfo, ModelFolder, Pager, S3Error, object_etag};
 
 use super::bucket::MirrorBucket;
 use super::file_list::FileListReader;
+use super::list::lock_inventory;
 use super::model::PinnedModel;
 use super::refusal::unavailable;
 
 /// Maximum number of subfolders that are read one by one. For more, the recursive list of their parent usually takes fewer requests.
 const MAX_SUBFOLDERS: usize = 16;
-const NO_FILE_MESSAGE: &str = "the node is offline and stores no file of this model; import it";
+/// The number of failed lookups after which one scan of the inventory is cheaper. In a cluster, each lookup calls other members.
+const MISSES_BEFORE_SCAN: usize = 100;
+/// Maximum number of failed lookups for one page. The inventory does not rule out files that are stored for other logins.
+const MAX_MISSES: usize = 2000;
+const TOO_MANY_MISSES_MESSAGE: &str =
+    "too many files with this prefix are stored only for other logins; use a longer prefix";
+const NO_FILE_MESSAGE: &str =
+    "the node is offline and stores no file with this prefix; import the model";
 const UNKNOWN_FILES_MESSAGE: &str =
     "a disk or member that may have files of this model does not answer; try again";
 
@@ -24,11 +34,17 @@ pub(super) struct ModelLister<'a, 'p> {
     pager: &'a mut Pager<'p>,
     /// The repository under its present name.
     repository: HubRepository,
-    /// `None` while the hub can supply the files that are not stored.
+    /// `None` on an online node, where a retry may get any file.
     filter: Option<StoredFileFilter>,
     /// The subfolders whose files are still to be read. More than [`MAX_SUBFOLDERS`] means that there may be others.
     subfolders: Vec<String>,
+    /// The number of files that were looked up in vain.
+    miss_count: usize,
+    /// The commit's stored files, known after [`MISSES_BEFORE_SCAN`].
+    stored_paths: Option<HashSet<String>>,
     has_listed_a_file: bool,
+    /// Whether a file was left out that the operator has not excluded.
+    lacks_a_file: bool,
 }
 
 impl<'a, 'p> ModelLister<'a, 'p> {
@@ -44,9 +60,8 @@ impl<'a, 'p> ModelLister<'a, 'p> {
         let mut list = model.files();
         let rows = list.next_page(|_, _| true).await?.unwrap_or_default();
         let repository = list.repository.clone();
-        let is_offline = bucket.route.settings.offline;
         let mut filter = None;
-        if is_offline || list.is_in_outage {
+        if bucket.route.settings.offline {
             let parts = bucket.build_parts(Method::GET, &repository.list_path(&model.commit.id))?;
             let request = bucket.build_request(parts)?;
             filter = bucket.proxy.stored_file_filter(&request).await;
@@ -59,13 +74,20 @@ impl<'a, 'p> ModelLister<'a, 'p> {
             repository,
             filter,
             subfolders: Vec::new(),
+            miss_count: 0,
+            stored_paths: None,
             has_listed_a_file: false,
+            lacks_a_file: false,
         };
         lister.add_rows(rows).await?;
         if !list.has_further_pages() || !Box::pin(lister.add_from_folders()).await? {
             lister.add_list(list).await?;
         }
-        if is_offline && is_requested && !lister.has_listed_a_file && lister.pager.covers(folder) {
+        if is_requested
+            && lister.lacks_a_file
+            && !lister.has_listed_a_file
+            && lister.pager.covers(folder)
+        {
             return Err(unavailable(NO_FILE_MESSAGE));
         }
         Ok(())
@@ -142,7 +164,7 @@ impl<'a, 'p> ModelLister<'a, 'p> {
             }
             if is_folder {
                 self.add_subfolder(&path);
-            } else if self.is_deliverable(&path).await? && self.may_read(&path) {
+            } else if self.may_read(&path) && self.is_deliverable(&path).await? {
                 let etag = digest.map(|digest| object_etag(&digest.hex())).unwrap_or_default();
                 self.pager.add_file(
                     self.folder,
@@ -171,15 +193,54 @@ impl<'a, 'p> ModelLister<'a, 'p> {
             || self.bucket.check_read_access(&self.folder.hub_path(path)).is_ok()
     }
 
-    async fn is_deliverable(&self, path: &str) -> Result<bool, S3Error> {
+    async fn is_deliverable(&mut self, path: &str) -> Result<bool, S3Error> {
         let Some(filter) = &self.filter else { return Ok(true) };
-        // An outage hides only excluded files. Hiding others would make a half-fetched model look complete, although a retry may get them.
-        if !self.bucket.route.settings.offline && !filter.is_omitted(path) {
-            return Ok(true);
+        if self.stored_paths.as_ref().is_none_or(|paths| paths.contains(path))
+            && filter.may_be_stored(path)
+        {
+            if self.can_serve(path).await? {
+                return Ok(true);
+            }
+            self.miss_count += 1;
+            if self.miss_count == MISSES_BEFORE_SCAN {
+                self.stored_paths = Some(Box::pin(self.scan_stored_paths()).await?);
+            } else if self.miss_count > MAX_MISSES {
+                return Err(unavailable(TOO_MANY_MISSES_MESSAGE));
+            }
         }
-        if !filter.may_be_stored(path) {
-            return Ok(false);
+        // The client may have the last copy, which `sync --delete` would remove.
+        if filter.is_kept(path) {
+            return Err(unavailable(format!(
+                "the kept file {path} cannot be sent; run verify, and import the model again"
+            )));
         }
+        self.lacks_a_file |= !filter.is_omitted(path);
+        Ok(false)
+    }
+
+    async fn scan_stored_paths(&self) -> Result<HashSet<String>, S3Error> {
+        let permit = lock_inventory().await?;
+        let name = ArtifactName {
+            kind: self.bucket.preset,
+            repository: self.repository.full_name().to_ascii_lowercase(),
+            version: Some(self.model.commit.id.clone()),
+            is_beginning: false,
+        };
+        let scan = self.bucket.exchange.node().artifacts.with_inventory(move |inventory| {
+            let mut paths = HashSet::new();
+            inventory.for_each_artifact(&name, |artifact| {
+                let stored = artifact.files.into_iter().filter(|file| file.missing.is_none());
+                paths.extend(stored.map(|file| file.name));
+            })?;
+            drop(permit);
+            Ok(paths)
+        });
+        let (paths, missing_members) =
+            scan.await.map_err(|error| unavailable(error.to_string()))?;
+        if missing_members.is_empty() { Ok(paths) } else { Err(unavailable(UNKNOWN_FILES_MESSAGE)) }
+    }
+
+    async fn can_serve(&self, path: &str) -> Result<bool, S3Error> {
         let target = format!(
             "{}{}/{}",
             self.repository.files_path(),

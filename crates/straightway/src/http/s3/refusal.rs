@@ -16,6 +16,11 @@ pub(super) fn unavailable(message: impl Into<Cow<'static, str>>) -> S3Error {
     S3Error::new(ErrorCode::ServiceUnavailable, message)
 }
 
+/// The error for a model that may exist, because the hub gives the same 401 for an unknown and for a private one.
+pub(super) fn unknown_or_private_model() -> S3Error {
+    S3Error::new(ErrorCode::NoSuchKey, UNKNOWN_MODEL_MESSAGE)
+}
+
 pub(super) fn from_problem(problem: Problem) -> S3Error {
     let retry_after = problem.retry_after();
     S3Error::new(code_of(problem.status()), problem.into_detail()).with_retry_after(retry_after)
@@ -40,7 +45,7 @@ pub(super) fn from_pin_error(error: PinError) -> S3Error {
 /// Converts an unsuccessful response from the mirror into an S3 error. `has_login` says that the mirror has a `credentials_file`.
 pub(super) fn from_response(status: StatusCode, headers: &HeaderMap, has_login: bool) -> S3Error {
     let header_text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    // Without a token, only this text marks an unknown model. Any other 401 refuses the mirror's own login, and must not give an empty list.
+    // Without a token, only this text marks an unknown model. Any other 401 refuses the mirror's own login.
     let is_unknown = match header_text("x-error-code") {
         Some(code) => code == "RepoNotFound",
         None => {
@@ -50,7 +55,7 @@ pub(super) fn from_response(status: StatusCode, headers: &HeaderMap, has_login: 
         }
     };
     if status == StatusCode::UNAUTHORIZED && is_unknown {
-        return S3Error::new(ErrorCode::NoSuchKey, UNKNOWN_MODEL_MESSAGE);
+        return unknown_or_private_model();
     }
     if status == StatusCode::UNAUTHORIZED && has_login {
         return S3Error::new(

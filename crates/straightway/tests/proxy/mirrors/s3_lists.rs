@@ -18,7 +18,7 @@ fn hub() -> Publisher {
 }
 
 #[test]
-fn excluded_files_and_their_folders_are_listed_only_while_the_hub_answers() {
+fn excluded_files_and_their_folders_are_left_out_only_offline() {
     let hub = hub();
     let connected = Site::connected(&(settings(&hub) + ALWAYS_ASKS));
     connected.warm("huggingface:org/m", &["--keep", "forever", "--exclude", "onnx/"]);
@@ -26,13 +26,12 @@ fn excluded_files_and_their_folders_are_listed_only_while_the_hub_answers() {
     let offline = Site::offline(&settings(&hub));
     offline.run(&["import", &connected.export(&["huggingface:org/m"])]);
     hub.intercept(|_| Some(Reply::status(503)));
-    for site in [&offline, &connected] {
-        let client = S3Client::anonymous(&site.node);
-        assert_eq!(client.list("org/m/"), ["org/m/a", "org/m/p/d e", "org/m/z"]);
-        assert_eq!(client.list("org/m/&delimiter=/"), ["org/m/a", "org/m/z", "org/m/p/"]);
-        assert_eq!(client.list("org/m/&max-keys=1&start-after=org/m/a"), ["org/m/p/d e"]);
-        assert!(client.list("org/m/onnx/").is_empty());
-    }
+    assert_eq!(S3Client::anonymous(&connected.node).list("org/m/").len(), FILES.len());
+    let client = S3Client::anonymous(&offline.node);
+    assert_eq!(client.list("org/m/"), ["org/m/a", "org/m/p/d e", "org/m/z"]);
+    assert_eq!(client.list("org/m/&delimiter=/"), ["org/m/a", "org/m/z", "org/m/p/"]);
+    assert_eq!(client.list("org/m/&max-keys=1&start-after=org/m/a"), ["org/m/p/d e"]);
+    assert!(client.list("org/m/onnx/").is_empty());
 }
 
 #[test]
@@ -51,7 +50,10 @@ fn an_offline_list_has_only_files_with_a_body_but_an_outage_hides_no_missing_fil
     site.go_offline();
     let client = S3Client::anonymous(&site.node);
     assert_eq!(client.list("org/m/"), ["org/m/a", "org/m/p/d e"]);
-    assert_eq!(client.list("org/listed/"), ["ServiceUnavailable"]);
+    for prefix in ["org/listed/", "org/listed/onnx/", "org/m/onnx/"] {
+        assert_eq!(client.list(prefix), ["ServiceUnavailable"], "{prefix}");
+    }
+    assert!(client.list("org/m/none/").is_empty());
 }
 
 #[test]
@@ -128,17 +130,91 @@ fn the_date_advances_whenever_the_branch_leads_to_another_version() {
 }
 
 #[test]
-fn an_unknown_model_is_absent_but_a_refused_login_is_an_error() {
+fn a_model_that_may_be_private_is_never_listed_as_empty() {
     let hub = hub();
     let site = Site::connected(&settings(&hub));
     let client = S3Client::anonymous(&site.node);
-    for (message, read, listed) in [
+    for (message, code, partly_named) in [
         ("Invalid username or password.", "NoSuchKey", ""),
         ("Invalid credentials in Authorization header", "AccessDenied", "AccessDenied"),
     ] {
         hub.intercept(move |_| {
             Some(Reply::status(401).with(format!("x-error-message: {message}")))
         });
-        assert_eq!([client.read("org/typo/a"), client.list("org/typo/").concat()], [read, listed]);
+        assert_eq!(client.read("org/typo/a"), code);
+        assert_eq!(client.list("org/typo/"), [code]);
+        assert_eq!(client.list(&format!("org/typo@{}/", "1".repeat(40))), [code]);
+        assert_eq!(client.list("org/ty").concat(), partly_named);
+    }
+}
+
+#[test]
+fn a_page_that_the_hub_lacks_does_not_end_the_list() {
+    for (page, code) in [("cursor=1", "ServiceUnavailable"), ("/tree/", "NoSuchKey")] {
+        let hub = hub();
+        hub.intercept(move |asked| {
+            asked
+                .target
+                .contains(page)
+                .then(|| Reply::status(404).with("x-error-code: EntryNotFound"))
+        });
+        let site = Site::connected(&settings(&hub));
+        assert_eq!(S3Client::anonymous(&site.node).list("org/m/"), [code]);
+    }
+}
+
+#[test]
+fn a_lost_kept_file_fails_an_offline_list() {
+    let hub = Publisher::start();
+    hub.push_model("org/m", &[("a", &[1; 100]), ("b", b"the lost content")]);
+    let mut site = Site::connected(&settings(&hub));
+    site.warm("huggingface:org/m", &["--keep", "forever"]);
+    site.go_offline();
+    site.restart_with_cache(|file| {
+        for place in memchr::memmem::find_iter(file, "the lost content").collect::<Vec<_>>() {
+            file[place] ^= 1;
+        }
+    });
+    assert!(!site.try_run(&["verify", "huggingface:org/m"]).status.success());
+    let client = S3Client::anonymous(&site.node);
+    assert_eq!(client.list("org/m/a"), ["org/m/a"]);
+    assert_eq!(client.list("org/m/"), ["ServiceUnavailable"]);
+}
+
+fn date_of(site: &Site, key_id: &'static str, folder: &str) -> String {
+    let list = S3Client::signing(&site.node, key_id, "any").request(
+        "GET",
+        &format!("?prefix={folder}/"),
+        &[],
+    );
+    assert_eq!(list.status, 200, "{}", list.text());
+    elements(&list, "LastModified").remove(0)
+}
+
+#[test]
+fn a_former_name_has_the_date_of_the_present_one() {
+    let hub = Publisher::start();
+    let commit = hub.push_model("org/m", &FILES);
+    hub.intercept(|asked| {
+        let location = format!("location: {}", asked.target.replace("org/old", "org/m"));
+        asked.target.contains("org/old").then(|| Reply::status(307).with(location))
+    });
+    let connected = Site::connected(&settings(&hub));
+    connected.warm("huggingface:org/old", &["--keep", "forever"]);
+    let site = Site::offline(&settings(&hub));
+    site.run(&["import", &connected.export(&["--kept"])]);
+    for folder in ["org/old", &format!("org/old@{commit}")] {
+        assert_eq!(date_of(&site, "a", folder), date_of(&site, "a", "org/m"), "{folder}");
+    }
+}
+
+#[test]
+fn head_has_the_date_of_the_default_branch() {
+    let site = Site::offline(&settings(&hub()));
+    let folder = tempfile::tempdir().unwrap();
+    for (key_id, text) in [("a", "one"), ("b", "two"), ("c", "one")] {
+        std::fs::write(folder.path().join("README.md"), text).unwrap();
+        site.run(&["import", folder.path().to_str().unwrap(), "--as", "huggingface:org/own"]);
+        assert_eq!(date_of(&site, key_id, "org/own@HEAD"), date_of(&site, key_id, "org/own"));
     }
 }
