@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::StreamExt as _;
 use http::header::{
     ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LINK, LOCATION,
-    RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE,
+    USER_AGENT, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -279,9 +279,7 @@ impl WarmClient<'_> {
             let reply = self.0.send(method.clone(), path, headers.clone()).await?;
             let is_rate_limited = reply.status() == StatusCode::TOO_MANY_REQUESTS
                 && !reply.headers().contains_key(CACHE_STATUS);
-            let delay_secs = header_str(reply.headers(), RETRY_AFTER)
-                .and_then(|delay_secs| delay_secs.parse().ok());
-            let Some(delay_secs) = delay_secs
+            let Some(delay_secs) = retry_after_secs(reply.headers(), now())
                 .filter(|delay_secs| is_rate_limited && *delay_secs <= MAX_RETRY_AFTER_SECS)
             else {
                 return Ok(reply);
@@ -290,6 +288,10 @@ impl WarmClient<'_> {
         }
         self.0.send(method, path, headers).await
     }
+}
+
+fn now() -> Timestamp {
+    Timestamp::from_unix_ms(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 1000)
 }
 
 pub(super) fn header_str(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
@@ -372,8 +374,7 @@ async fn error_from_reply(
     reply: NodeReply,
 ) -> WarmError {
     let status = reply.status();
-    let now = Timestamp::from_unix_ms(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 1000);
-    let retry_after = retry_after(status, reply.headers(), now);
+    let retry_after = retry_after(status, reply.headers(), now());
     let login_advice = login_advice(reply.headers(), has_login, node.has_node_token());
     // The node gives a 429 without a message the text for an outage.
     let hub_message = header_str(reply.headers(), "x-error-message")

@@ -15,18 +15,18 @@ const ASSUMED_LIMIT: u64 = 100;
 
 /// The state of a rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Quota {
+pub(crate) struct Quota {
     /// The number of requests that the service still accepts.
-    pub remaining: u64,
+    pub(crate) remaining: u64,
     /// The number of requests in a whole window, if it is stated.
-    pub limit: Option<u64>,
+    pub(crate) limit: Option<u64>,
     /// The time until the service accepts further requests, from a second to a day.
-    pub reset: Duration,
+    pub(crate) reset: Duration,
 }
 
 impl Quota {
     /// Reads the tightest quota of a response. Returns `None` if the headers name no time.
-    pub fn of(status: StatusCode, headers: &HeaderMap, now: Timestamp) -> Option<Self> {
+    pub(crate) fn of(status: StatusCode, headers: &HeaderMap, now: Timestamp) -> Option<Self> {
         let quotas = items(headers, "ratelimit").filter_map(|item| Self::of_item(item, headers));
         let separate = ["ratelimit", "x-ratelimit"]
             .map(|prefix| Self::of_separate_headers(prefix, headers, now));
@@ -88,4 +88,79 @@ fn parts(item: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 fn number_after(prefix: &str, item: &[u8]) -> Option<u64> {
     parts(item).find_map(|part| str::from_utf8(part).ok()?.strip_prefix(prefix)?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+    use straightway_testing::{Random, rounds};
+
+    use super::*;
+
+    const NOW_SECS: u64 = 1_800_000_000;
+
+    #[test]
+    fn each_form_of_a_quota_is_read_and_damaged_headers_stay_within_bounds() {
+        let read = |status, headers: &HeaderMap| {
+            Quota::of(status, headers, Timestamp::from_unix_ms(NOW_SECS * 1000))
+        };
+        for seed in 0..rounds(2000, 200_000) {
+            let mut random = Random::new(seed);
+            let limit = 1 + random.below(5000);
+            let remaining = random.below(limit);
+            let secs = 1 + random.below(3600);
+            let gap = random.one_of(&[";", "; "]);
+            let lines = match random.below(4) {
+                0 => vec![
+                    (
+                        "ratelimit",
+                        format!(
+                            "\"a,b;r=0\";r={limit};t=1, \"api\"{gap}t={secs}{gap}r={remaining}"
+                        ),
+                    ),
+                    ("ratelimit-policy", "\"day\";q=7".into()),
+                    (
+                        "ratelimit-policy",
+                        format!("\"fixed window\"{gap}\"api\"{gap}q={limit};w=300"),
+                    ),
+                ],
+                1 => vec![
+                    ("ratelimit-limit", format!("{limit}{gap}w={}", secs * limit)),
+                    ("ratelimit-remaining", format!("{remaining}{gap}w={}", secs * limit)),
+                ],
+                form => vec![
+                    ("x-ratelimit-limit", limit.to_string()),
+                    ("x-ratelimit-remaining", remaining.to_string()),
+                    ("x-ratelimit-reset", (secs + form % 2 * NOW_SECS).to_string()),
+                ],
+            };
+            let mut headers = HeaderMap::new();
+            for (name, value) in lines {
+                headers.append(name, value.parse().unwrap());
+            }
+            let quota = Quota { remaining, limit: Some(limit), reset: Duration::from_secs(secs) };
+            assert_eq!(read(StatusCode::OK, &headers), Some(quota), "seed {seed}");
+            headers.insert(
+                "retry-after",
+                random.one_of(&["7", "Fri, 15 Jan 2027 08:00:07 GMT"]).parse().unwrap(),
+            );
+            let refused = Quota { remaining: 0, reset: Duration::from_secs(7), ..quota };
+            assert_eq!(read(StatusCode::TOO_MANY_REQUESTS, &headers), Some(refused), "seed {seed}");
+            for value in headers.values_mut() {
+                let (start, end) = value
+                    .as_bytes()
+                    .split_at(usize::try_from(random.below(value.len() as u64)).unwrap());
+                let noise =
+                    random.one_of(&["\"", ";", ",", "-", "0;", "ä", "9999999999999999", ""]);
+                *value = HeaderValue::from_bytes(&[start, noise.as_bytes(), &end[1..]].concat())
+                    .unwrap();
+            }
+            let damaged =
+                read(random.one_of(&[StatusCode::OK, StatusCode::TOO_MANY_REQUESTS]), &headers);
+            assert!(
+                damaged.is_none_or(|quota| (1..=86_400).contains(&quota.reset.as_secs())),
+                "seed {seed}"
+            );
+        }
+    }
 }

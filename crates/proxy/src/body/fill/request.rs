@@ -3,7 +3,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use http::header::RETRY_AFTER;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
@@ -15,13 +14,14 @@ use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::origin::verdict::ResponseVerdict;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::parse_header;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::CollapseRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, SliceFill};
 use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamAction};
 use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::responses::now;
 use crate::upstream::StatusClass;
+use crate::upstream::quota::retry_after_secs;
 
 /// The pause after the origin throttles a request without saying how long to wait.
 const DEFAULT_THROTTLE_DELAY: Duration = Duration::from_secs(1);
@@ -154,7 +154,7 @@ impl SliceDownloader {
             || status == StatusCode::SERVICE_UNAVAILABLE && other_requests > 0
         {
             let retry_after =
-                parse_header(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
+                retry_after_secs(&response.head.headers, now()).map(Duration::from_secs);
             let delay = retry_after.unwrap_or(DEFAULT_THROTTLE_DELAY).min(MAX_THROTTLE_DELAY);
             return Err(if status.is_server_error() {
                 SliceFailure::Overloaded(delay)
