@@ -8,6 +8,9 @@ use super::codec::{Decoder, Encoder};
 use super::filter::{DocumentError, MAX_BYTES};
 use super::json::{JsonScanner, MemberEdit};
 
+/// The largest window of zstd's levels up to 19.
+const SMALL_WINDOW_BYTES: u64 = 8 << 20;
+
 /// The form of a channel's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RepodataFormat {
@@ -49,6 +52,8 @@ pub struct RepodataRewriter {
     replaced_bytes: usize,
     decoded_bytes: usize,
     may_end: bool,
+    /// Whether the decoder is in the first frame, and that frame declares a small window.
+    has_small_window: bool,
 }
 
 impl RepodataRewriter {
@@ -62,6 +67,8 @@ impl RepodataRewriter {
     ) -> Result<Option<Self>, DocumentError> {
         let limit = format.prefix_bytes();
         let is_short = prefix.len() < limit;
+        let has_small_window =
+            declared_window(prefix).is_some_and(|bytes| bytes <= SMALL_WINDOW_BYTES);
         let mut decoder = format.decoder()?;
         let mut start = Vec::new();
         while start.len() < limit
@@ -80,6 +87,7 @@ impl RepodataRewriter {
             replaced_bytes: start.len(),
             decoded_bytes: 0,
             may_end: false,
+            has_small_window,
         }))
     }
 
@@ -88,6 +96,7 @@ impl RepodataRewriter {
     pub fn step(&mut self, input: &mut &[u8]) -> Result<Option<Vec<u8>>, DocumentError> {
         let Some((text, may_end)) = self.decoder.step(input)? else { return Ok(None) };
         let skipped_bytes = self.replaced_bytes.saturating_sub(self.decoded_bytes).min(text.len());
+        self.has_small_window &= !self.may_end;
         self.may_end = may_end;
         self.decoded_bytes += text.len();
         if self.decoded_bytes as u64 > MAX_BYTES {
@@ -98,9 +107,11 @@ impl RepodataRewriter {
         Ok(Some(self.encoder.push(new_text)?))
     }
 
-    /// Whether the decoder's window may have grown beyond a few MiB. It grows with the text, to at most 128 MiB.
+    /// Whether the decoder's window may have grown beyond 8 MiB. It grows with the text, to at most 128 MiB.
     pub fn may_hold_large_window(&self) -> bool {
-        matches!(self.decoder, Decoder::Zstd(_)) && self.decoded_bytes > 4 << 20
+        matches!(self.decoder, Decoder::Zstd(_))
+            && !self.has_small_window
+            && self.decoded_bytes as u64 > SMALL_WINDOW_BYTES
     }
 
     /// Returns the last output. Fails if the compressed file was truncated.
@@ -110,6 +121,14 @@ impl RepodataRewriter {
         }
         Ok(self.encoder.finish()?)
     }
+}
+
+/// The window in the header of a zstd frame (RFC 8878, section 3.1.1.1.2). A frame with a single segment declares none.
+fn declared_window(frame: &[u8]) -> Option<u64> {
+    const SINGLE_SEGMENT: u8 = 0x20;
+    let &[0x28, 0xb5, 0x2f, 0xfd, flags, window, ..] = frame else { return None };
+    let base = 1024_u64 << (window >> 3);
+    (flags & SINGLE_SEGMENT == 0).then_some(base + base / 8 * u64::from(window & 7))
 }
 
 /// Returns the decoded `start` of an index with its new base URLs, or `None` if none is replaced.

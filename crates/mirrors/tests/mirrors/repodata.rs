@@ -1,5 +1,5 @@
 //! The base URLs of conda's indexes, in all their forms.
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -81,6 +81,25 @@ fn the_text_after_the_searched_prefix_stays() {
             let is_right = decode(format, &output) == [start(format, "new"), rest].concat();
             assert!(is_right, "{format:?} of {len} bytes");
         }
+    }
+}
+
+#[test]
+fn a_long_index_holds_a_large_window_only_if_a_frame_may_declare_one() {
+    let text = [start(Zstd, "old"), vec![b'a'; 9 << 20]].concat();
+    let frame = |window_log| {
+        let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
+        encoder.window_log(window_log).unwrap();
+        encoder.write_all(&text).unwrap();
+        encoder.finish().unwrap()
+    };
+    for (window_logs, is_large) in [(&[23][..], false), (&[24], true), (&[23, 24], true)] {
+        let file: Vec<_> = window_logs.iter().copied().flat_map(frame).collect();
+        let map = |_: &str| Some("new".to_owned());
+        let mut rewriter = RepodataRewriter::new(Zstd, &file, &map, &map).unwrap().unwrap();
+        let mut input = &file[..];
+        while rewriter.step(&mut input).unwrap().is_some() {}
+        assert_eq!(rewriter.may_hold_large_window(), is_large, "{window_logs:?}");
     }
 }
 

@@ -53,8 +53,12 @@ impl MirrorService {
             stored
                 .set_listing(FileListing { rule: LifetimeRule::Stored, ..FileListing::default() });
             let serving = self.serve_resource(&whole_request, preset, stored, StepSource::Cache);
-            let mut whole = Box::pin(serving).await?;
-            if rewrite(&request, &located, format, &mut whole).await? {
+            // If the whole index is unavailable, the first response is still better than an error.
+            let failure = "a conda index cannot be searched for base URLs";
+            if let Some(mut whole) = Box::pin(serving).await.ok_or_log(failure)
+                && rewrite(&request, &located, format, &mut whole).await.ok_or_log(failure)
+                    == Some(true)
+            {
                 return Ok(whole);
             }
         } else {

@@ -1,4 +1,6 @@
 //! The shards and packages that a conda index places on another host come through the node.
+use straightway_testing::{flip_on_disk, offset_of, random_bytes};
+
 use super::node::Mirror;
 use crate::origins::kinds::sha256;
 use crate::origins::{Origin, Reply};
@@ -152,4 +154,20 @@ fn a_token_in_the_url_of_the_channel_is_not_lost_on_the_way_to_a_file() {
     }
     let shards = zstd::decode_all(&mirror.get(SHARDS, &[&password]).body[..]).unwrap();
     assert_eq!(shards, index(SHARDS, &format!("../../{folder}")));
+}
+
+#[test]
+fn an_index_is_confirmed_although_its_start_is_lost() {
+    let channel = Origin::start();
+    let body = random_bytes(1, 3_000_000);
+    let index = Reply::ok(body.clone()).with("etag: \"1\"");
+    channel.answers("/team/noarch/repodata_shards.msgpack.zst", [index, Reply::status(404)]);
+    let mut mirror =
+        Mirror::start(&route(&channel.url(), None), &["--size", "64MiB", "--verify-ahead", "0"]);
+    mirror.check(SHARDS, &[], &body);
+    mirror.wait_until_idle();
+    mirror.restart_after(|cache| {
+        drop(flip_on_disk(cache, offset_of(cache, &body[2_000_000..][..32])));
+    });
+    assert_eq!(mirror.get(SHARDS, &["if-none-match: \"1\""]).status, 304);
 }
