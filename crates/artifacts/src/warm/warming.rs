@@ -110,6 +110,9 @@ impl<'a> WarmRun<'a> {
             self.check_keep_size()?;
         }
         self.query_cache().await?;
+        for item in &mut self.items {
+            item.must_be_read = is_for_keep && !item.is_kept;
+        }
         // A single file needs no `HEAD` request, because its `GET` reports the size early enough. `--keep` must check all sizes up front.
         if is_for_keep || self.items.iter().filter(|item| item.response.is_file).count() > 1 {
             self.fetch_sizes(|item| item.response.len.is_none()).await?;

@@ -19,6 +19,8 @@ pub(super) struct WarmItem {
     pub(super) is_stored: bool,
     /// Whether the node had checked the digest of the stored body before this run.
     pub(super) is_verified: bool,
+    /// Whether the run begins to keep the file. Only a read shows that the disk has not damaged it.
+    pub(super) must_be_read: bool,
 }
 
 impl WarmItem {
@@ -31,6 +33,7 @@ impl WarmItem {
             was_present: true,
             is_stored: false,
             is_verified: false,
+            must_be_read: false,
         }
     }
 
@@ -38,7 +41,11 @@ impl WarmItem {
     pub(super) fn verified_len(&self) -> Option<u64> {
         let WantedResponse { len, digest, allowed_digests, .. } = &self.response;
         len.filter(|_| {
-            self.is_stored && self.is_verified && digest.is_some() && allowed_digests.is_empty()
+            self.is_stored
+                && self.is_verified
+                && !self.must_be_read
+                && digest.is_some()
+                && allowed_digests.is_empty()
         })
     }
 
