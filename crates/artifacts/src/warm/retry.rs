@@ -27,7 +27,7 @@ pub(super) struct RetryState<'a> {
     successes: AtomicUsize,
     /// When the latest wait that the observer knows of ends.
     announced_until: Mutex<Option<Instant>>,
-    /// The first failure that has outlasted its retries behind a stored answer. The run then accepts all such answers at once.
+    /// The failure that has outlasted its retries behind a stored answer.
     hidden_failure: Mutex<Option<WarmError>>,
 }
 
@@ -86,7 +86,7 @@ impl<'a> RetryState<'a> {
         loop {
             let response = requests.open(request).await?;
             let failure =
-                response.hidden_failure().filter(|_| self.hidden_failure.lock().is_none());
+                response.hidden_failure().filter(|failure| !self.has_given_up_on(failure));
             let Some(failure) = failure else { return Ok(response) };
             let Some(delay) = self.next_delay(&failure, &mut attempts) else {
                 self.observer.warn(&format!(
@@ -102,6 +102,12 @@ impl<'a> RetryState<'a> {
 
     pub(super) fn take_hidden_failure(&self) -> Option<WarmError> {
         self.hidden_failure.lock().take()
+    }
+
+    /// Whether the run accepts a stored answer that hides `failure` at once. An outage does not show that waiting for a quota is useless.
+    fn has_given_up_on(&self, failure: &WarmError) -> bool {
+        let earlier = self.hidden_failure.lock();
+        earlier.as_ref().is_some_and(|earlier| earlier.is_over_quota() || !failure.is_over_quota())
     }
 
     fn note_success(&self) {

@@ -92,6 +92,9 @@ impl HttpCache {
                 request.forwarded_headers(),
             );
             let Some(holder_response) = pending_response.await else { return origin_result };
+            if origin_result.is_ok_and(|response| is_withdrawal(request, response.head.status())) {
+                self.origins.hidden_failures.note_withdrawal(request);
+            }
             let result = CacheResult::new(
                 CacheStatus::forwarded(Forward::UriMiss),
                 ProxyCacheOutcome::Stale,
@@ -101,8 +104,10 @@ impl HttpCache {
         })
     }
 
-    /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content.
+    /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content. Also keeps
+    /// `warm` from taking the withdrawal for an outage.
     pub(crate) fn warn_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
+        self.origins.hidden_failures.note_withdrawal(request);
         let url = request.logged_url();
         let subject = request.preset().zip(request.mirror_request.as_ref()).and_then(
             |(preset, mirror_request)| {

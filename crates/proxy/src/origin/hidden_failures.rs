@@ -13,9 +13,9 @@ pub const HIDDEN_FAILURE_HEADER: &str = "straightway-ratelimit-hidden";
 /// Maximum number of failures whose requests are not answered yet.
 const MAX_FAILURES: usize = 1024;
 
-/// The values for [`HIDDEN_FAILURE_HEADER`], by the URL that `warm` has asked for.
+/// The values for [`HIDDEN_FAILURE_HEADER`], by the URL that `warm` has asked for. `None` stands for a withdrawal.
 #[derive(Debug, Default)]
-pub(crate) struct HiddenFailures(BoundedTable<String, MAX_FAILURES>);
+pub(crate) struct HiddenFailures(BoundedTable<Option<String>, MAX_FAILURES>);
 
 impl HiddenFailures {
     /// Remembers the response to a mirror's step for `warm`, if it is a failure.
@@ -25,7 +25,14 @@ impl HiddenFailures {
             && step.is_warming()
         {
             let wait_secs = retry_after_secs(&head.headers, now()).unwrap_or(0);
-            self.0.insert(step.client_url(), format!("{} {wait_secs}", head.status.as_u16()));
+            self.0.insert(step.client_url(), Some(format!("{} {wait_secs}", head.status.as_u16())));
+        }
+    }
+
+    /// Remembers that kept content answers `step` because the service has withdrawn it. That is no failure, so a retry would not help.
+    pub(crate) fn note_withdrawal(&self, step: &ProxyRequest) {
+        if step.is_warming() {
+            self.0.insert(step.client_url(), None);
         }
     }
 
@@ -36,8 +43,9 @@ impl HiddenFailures {
             && !request.is_offline()
             && !request.directives().only_if_cached
         {
-            let failure = self.0.remove(request.client_url());
-            if let Ok(value) = failure.as_deref().unwrap_or("504 0").parse() {
+            let failure =
+                self.0.remove(request.client_url()).unwrap_or_else(|| Some("504 0".to_owned()));
+            if let Some(Ok(value)) = failure.map(|failure| failure.parse()) {
                 headers.entry(HIDDEN_FAILURE_HEADER).or_insert(value);
             }
         }
