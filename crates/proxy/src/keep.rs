@@ -11,7 +11,8 @@ use straightway_mirrors::{
 use thiserror::Error;
 
 use crate::error::ProxyError;
-use crate::origin::accounts::mark_as_background;
+use crate::origin::accounts::{WARM_FOR_REPAIR, mark_as_background};
+use crate::origin::hidden_failures::HIDDEN_FAILURE_HEADER;
 use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
@@ -33,6 +34,7 @@ pub struct KeepablePath {
     uri: Uri,
     /// The resource that the path names, if its route is a mirror.
     located: Option<Box<LocatedResource>>,
+    is_background: bool,
 }
 
 /// Why a path was not fetched.
@@ -57,14 +59,20 @@ impl KeepablePath {
             _ if route.settings.mirror.is_some() => return None,
             _ => None,
         };
-        Some(Self { route, host: host.to_owned(), uri, located })
+        Some(Self { route, host: host.to_owned(), uri, located, is_background: false })
     }
 
     /// Resolves `path` relative to a mirror's route. Returns `None` if the path is invalid or the mirror does not cache it.
     pub fn relative_to(route: &Arc<Route>, path: &str) -> Option<Self> {
         let uri: Uri = format!("{}{path}", route.settings.path).parse().ok()?;
         let MirrorRouting::Cached(located) = route.locate(&uri, "") else { return None };
-        Some(Self { route: route.clone(), host: String::new(), uri, located: Some(located) })
+        Some(Self {
+            route: route.clone(),
+            host: String::new(),
+            uri,
+            located: Some(located),
+            is_background: false,
+        })
     }
 
     /// The route that serves the path.
@@ -147,6 +155,12 @@ impl KeepablePath {
         all_paths.map(|path| format!("{}{path}", self.route.settings.path)).collect()
     }
 
+    /// Makes [`Self::refetch`] fail with the status 429 instead of using the clients' share of a quota.
+    #[must_use]
+    pub fn in_background(self) -> Self {
+        Self { is_background: true, ..self }
+    }
+
     /// Fetches the path into the cache again, without client credentials. `part` selects whether to fetch the body or only the headers.
     /// `blob_key`, if set, is a content-addressed key, and only the body with that digest is accepted.
     ///
@@ -160,8 +174,10 @@ impl KeepablePath {
     ) -> BoxFuture<'a, Result<(), RefetchError>> {
         Box::pin(async move {
             let mut headers = HeaderMap::new();
-            headers.insert(WARM_HEADER, HeaderValue::from_static("1"));
-            mark_as_background(&mut headers);
+            headers.insert(WARM_HEADER, HeaderValue::from_static(WARM_FOR_REPAIR));
+            if self.is_background {
+                mark_as_background(&mut headers);
+            }
             let digest_hex = blob_key.and_then(|key| key.rsplit(':').next());
             let etag =
                 digest_hex.and_then(|digest_hex| format!("\"{digest_hex}\"").try_into().ok());
@@ -174,10 +190,17 @@ impl KeepablePath {
             if response.head.status().as_u16() >= 400 {
                 return Err(RefetchError::Status(response.head.status()));
             }
-            let Some(mut body) = response.body.into_delivery() else { return Ok(()) };
-            while let Some(bytes) = body.next().await {
-                bytes?;
-                tokio::task::coop::consume_budget().await;
+            let hidden_failure = response.head.headers().get(HIDDEN_FAILURE_HEADER);
+            let is_over_quota =
+                hidden_failure.is_some_and(|value| value.as_bytes().starts_with(b"429 "));
+            if let Some(mut body) = response.body.into_delivery() {
+                while let Some(bytes) = body.next().await {
+                    bytes?;
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+            if self.is_background && is_over_quota {
+                return Err(RefetchError::Status(StatusCode::TOO_MANY_REQUESTS));
             }
             Ok(())
         })

@@ -14,7 +14,7 @@ use straightway_caching::CACHE_STATUS;
 use tokio::time::Instant;
 
 use crate::bounded_table::BoundedTable;
-use crate::request::ProxyRequest;
+use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::route::{OriginAddress, Route, Routes};
 use crate::store::responses::now;
 use crate::upstream::counters::OriginStats;
@@ -26,6 +26,8 @@ use crate::upstream::{
 
 /// Marks a request for which neither a client nor a command waits.
 pub(crate) const BACKGROUND_HEADER: &str = "straightway-background";
+/// The [`WARM_HEADER`] value of a repair, which is held back only in the background.
+pub(crate) const WARM_FOR_REPAIR: &str = "repair";
 /// The node's own work leaves `1 / CLIENT_SHARE_DIVISOR` of a quota to clients.
 const CLIENT_SHARE_DIVISOR: u64 = 5;
 /// Maximum number of entries in each table.
@@ -51,6 +53,8 @@ pub(crate) struct Account<'a> {
     origin: String,
     key: u64,
     has_route_login: bool,
+    /// Whether the service does not count the request.
+    is_free: bool,
     urgency: Urgency,
     sent_at: Instant,
 }
@@ -65,7 +69,7 @@ enum QuotaBucket {
 
 #[derive(Clone, Copy)]
 enum Urgency {
-    /// A client's request, a free one, or the rest of a file that clients may be reading.
+    /// A client's request, a free one, a command's repair, or the rest of a file that clients may be reading.
     Immediate,
     Warm,
     Background,
@@ -122,10 +126,12 @@ impl Accounts {
         let origin = other_server.unwrap_or_else(|| first_origin(route));
         let bucket = QuotaBucket::of(request);
         let is_free = bucket == QuotaBucket::Manifests && method == Method::HEAD;
+        let is_warm =
+            request.headers.get(WARM_HEADER).is_some_and(|value| value != WARM_FOR_REPAIR);
         let urgency = match () {
             () if is_free => Urgency::Immediate,
             () if request.headers.contains_key(BACKGROUND_HEADER) => Urgency::Background,
-            () if request.is_warming() => Urgency::Warm,
+            () if is_warm => Urgency::Warm,
             () => Urgency::Immediate,
         };
         // A centre relays the quotas of several hosts.
@@ -137,6 +143,7 @@ impl Accounts {
             origin,
             key,
             has_route_login,
+            is_free,
             urgency,
             sent_at: Instant::now(),
         }
@@ -240,7 +247,10 @@ impl Account<'_> {
             remaining,
             limit: limit.unwrap_or(known.map_or(0, |known| known.limit).max(remaining)),
             learned_at: now,
-            ends_at: now + reset,
+            // A free request precedes each download of a tag, which would never get its turn if the wait began again.
+            ends_at: known
+                .filter(|_| self.is_free && !is_enforced)
+                .map_or(now + reset, |known| known.ends_at),
             is_enforced,
             has_held_back: known
                 .is_some_and(|known| known.has_held_back && remaining <= known.remaining),
@@ -280,7 +290,7 @@ impl Account<'_> {
             tracing::warn!(
                 origin = self.origin,
                 wait_secs,
-                "the quota of an origin is used up, or its rest is left to clients; warm and repairs wait"
+                "the quota of an origin is used up, or its rest is left to clients; warm and background repairs wait"
             );
         }
     }

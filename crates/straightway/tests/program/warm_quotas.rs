@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use straightway_testing::{Process, wait_until};
+use straightway_testing::{Node, Process, flip_on_disk, offset_of, random_bytes, wait_until};
 
+use crate::artifacts::code_and_output;
 use crate::mirrors::Setup;
 use crate::origin_accounts::{metric, problems};
 use crate::origins::kinds::sha256;
@@ -153,8 +154,9 @@ fn warm_leaves_a_share_to_clients_and_other_quotas_go_on() {
         "1 file",
     );
     assert_eq!(setup.get(&format!("/huggingface/a/m/resolve/{COMMIT}/21")), (200, "21".into()));
-    assert_ran(warm(&setup, &[MODEL, "--max-wait", "0"], "hf_secret"), 0, "fetched");
     assert_eq!(window.lock().unwrap().refused, 0);
+    assert_ran(warm(&setup, &[MODEL, "--max-wait", "0"], "hf_secret"), 0, "fetched");
+    assert!(window.lock().unwrap().refused <= 1, "only the proof that the model is public");
     assert!(!setup.log().contains("hf_secret"));
 }
 
@@ -252,4 +254,115 @@ fn a_refusal_does_not_ask_for_the_login_that_was_given() {
     hub.otherwise(|_| Reply::status(401));
     assert_ran(warm(&setup, &[MODEL], ""), 1, "HF_TOKEN");
     assert_ran(warm(&setup, &[MODEL], "hf_me"), 1, "your login is valid");
+}
+
+#[test]
+fn a_free_request_does_not_prolong_the_wait_for_a_manifest() {
+    let registry = Origin::answering(|_| {
+        Reply::ok("{}")
+            .with(format!("docker-content-digest: sha256:{}", sha256(b"{}")))
+            .with("ratelimit-limit: 100;w=100")
+            .with("ratelimit-remaining: 20;w=100")
+    });
+    let route = format!("[[route]]\nmirror = 'docker'\nttl = '0s'\norigin = '{}'", registry.url());
+    let setup = Setup::start(&route, &[]);
+    assert_ran(warm(&setup, &["/v2/a/app/manifests/1", "--max-wait", "2s"], ""), 0, "1 file");
+}
+
+#[test]
+fn a_withdrawal_of_a_kept_model_is_no_outage() {
+    for status in [401, 404] {
+        let (hub, setup) = hub_without_lifetimes();
+        assert_ran(warm(&setup, &[MODEL, "--keep", "forever"], ""), 0, "is kept");
+        hub.otherwise(move |_| Reply::status(status).with("x-error-code: RepoNotFound"));
+        let ran = warm(&setup, &[MODEL], "");
+        assert!(!ran.1.contains("unavailable"), "{status}: {}", ran.1);
+        assert_ran(ran, 0, "already there");
+    }
+}
+
+#[test]
+fn warm_heeds_a_hidden_quota_after_a_hidden_outage() {
+    let (hub, setup) = hub_without_lifetimes();
+    let args = ["/huggingface/api/models/a/down", "/huggingface/api/models/a/busy", "--jobs=1"];
+    assert_ran(warm(&setup, &args, ""), 0, "2 files");
+    hub.decides("/api/models/a/down", |_| Reply::status(503));
+    hub.decides("/api/models/a/busy", |_| Reply::status(429).with("retry-after: 3600"));
+    let ran = warm(&setup, &args, "");
+    assert!(ran.1.contains("unavailable"), "{}", ran.1);
+    assert_ran(ran, 0, "quota is used up");
+}
+
+/// Warms a model with the one file `w`, and damages it on the disk at `offset`. The hub says that `remaining` requests are left.
+fn damaged_model(args: &[&str], offset: usize, remaining: u64) -> (Origin, Setup) {
+    let (hub, setup, window) = hub(100, 300);
+    let body = Bytes::from(random_bytes(1, 2 * offset + 300_000));
+    let oid = sha256(&body);
+    let list = json!([{ "type": "file", "path": "w", "size": body.len(), "lfs": { "oid": oid } }]);
+    let list_path = format!("/api/models/a/m/tree/{COMMIT}?recursive=true&expand=false");
+    hub.decides(&list_path, move |_| api(&list));
+    for revision in [COMMIT, "main"] {
+        let body = body.clone();
+        hub.decides(&format!("/a/m/resolve/{revision}/w"), move |asked| {
+            Reply::ranged(asked.field("range"), body.len(), |range| body.slice(range))
+                .with(format!("x-linked-etag: \"{}\"", sha256(&body)))
+                .with(format!("x-repo-commit: {COMMIT}"))
+        });
+    }
+    assert_ran(warm(&setup, args, ""), 0, "1 file");
+    // A restart empties the memory, which has a sound copy. Any lookup would find damage within `--verify-ahead`.
+    setup.node.kill();
+    let [cache, settings, log] =
+        ["cache", "node.toml", "log"].map(|name| setup.dir.path().join(name));
+    drop(flip_on_disk(&cache, offset_of(&cache, &body[offset..][..32])));
+    let flags = ["--size", "64MiB", "--verify-ahead=1MiB", "--config", settings.to_str().unwrap()];
+    let setup = Setup { node: Node::start_logged(&cache, &flags, &log), dir: setup.dir };
+    window.lock().unwrap().remaining = remaining + 1;
+    assert_eq!(setup.get(&format!("/huggingface/a/other/resolve/{COMMIT}/10")).0, 200);
+    (hub, setup)
+}
+
+#[test]
+fn a_new_keep_replaces_a_file_that_the_disk_has_damaged() {
+    let (mut hub, setup) = damaged_model(&[MODEL], 2 * MIB - 1000, LIMIT);
+    assert_ran(warm(&setup, &[MODEL, "--keep", "forever"], ""), 0, "is kept");
+    hub.stop();
+    assert_ran(code_and_output(&setup, &format!("verify {MODEL}")), 0, "sound");
+}
+
+#[test]
+fn verify_repairs_with_the_share_of_clients() {
+    for args in [&[MODEL][..], &[MODEL, "--keep", "forever"]] {
+        let (_hub, setup) = damaged_model(args, 0, LIMIT / 5);
+        assert_ran(code_and_output(&setup, &format!("verify {MODEL}")), 0, "mended");
+    }
+}
+
+#[test]
+fn a_background_repair_waits_for_the_quota_and_has_not_failed() {
+    let (hub, setup) = damaged_model(&[MODEL, "--keep", "forever"], 0, LIMIT / 5);
+    let requests = || hub.count(|asked| asked.target.ends_with("/w"));
+    let before = requests();
+    // This read finds the damage, and is held back itself.
+    let file = format!("/huggingface/a/m/resolve/{COMMIT}/w");
+    assert_ran(warm(&setup, &[&file, "--max-wait=0"], ""), 1, "quota");
+    wait_until("an attempt to repair", || {
+        let log = setup.log();
+        assert!(!log.contains("could not fetch them again"), "{log}");
+        log.contains("lost files of a keep wait for the quota")
+    });
+    assert_eq!(requests(), before);
+}
+
+#[test]
+fn a_prefetch_leaves_the_share_of_clients() {
+    let (hub, setup, _) = hub(100, 300);
+    let low = Reply::ok("{}")
+        .with("ratelimit: \"api\";r=1;t=300")
+        .with("ratelimit-policy: \"api\";q=500");
+    hub.answers("/api/models/a/other", [low]);
+    assert_eq!(setup.get("/huggingface/api/models/a/other").0, 200);
+    assert_eq!(setup.get(&format!("/huggingface/a/m/resolve/{COMMIT}/10")).0, 200);
+    wait_until("the prefetch to be held back", || problems(&setup) == ["quota"]);
+    assert_eq!(hub.count(|asked| asked.target.contains("/tree/")), 0);
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::census::CompleteVersionFilter;
 use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJob, WatchPlan};
-pub(super) use self::refetch::refetch;
+pub(super) use self::refetch::{RefetchCause, refetch};
 use super::service::Keeps;
 
 /// How often a cluster member looks for due checks and repairs of kept files while it is idle or keeps nothing.

@@ -27,8 +27,19 @@ pub(in crate::keep) enum RefetchOutcome {
     /// No file needed refetching. A branch or tag that has moved at the origin does not count as a loss.
     NotNeeded,
     Fetched,
+    /// The remaining files wait for a mirror's quota.
+    Postponed,
     /// At least one file could not be refetched. Contains the error message of one failure.
     Failed(String),
+}
+
+/// The reason for a refetch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::keep) enum RefetchCause {
+    /// A command waits for all files.
+    Command,
+    /// The background loop fetches only the files that this member owns, and leaves a share of each quota to clients.
+    Background,
 }
 
 /// Makes one attempt to refetch an item's lost files, and logs the result. Returns the updated retry state.
@@ -43,7 +54,7 @@ pub(super) async fn attempt(
         has_failed: false,
         ..previous_attempts
     };
-    let reason = match refetch(keeps, damage.lost_stems().collect(), |stem| keeps.owns(stem)).await
+    let reason = match refetch(keeps, damage.lost_stems().collect(), RefetchCause::Background).await
     {
         RefetchOutcome::Failed(reason) => reason,
         RefetchOutcome::Fetched if attempts.count >= MAX_SILENT_ATTEMPTS => {
@@ -54,6 +65,14 @@ pub(super) async fn attempt(
             return attempts;
         }
         RefetchOutcome::NotNeeded => return attempts,
+        RefetchOutcome::Postponed => {
+            if previous_attempts.count == 0 {
+                tracing::info!(name, "lost files of a keep wait for the quota of their origin");
+            }
+            // Back off a little, but leave a silent attempt for the download after the wait.
+            let count = attempts.count.min(MAX_SILENT_ATTEMPTS - 2).max(previous_attempts.count);
+            return RefetchAttempts { count, ..previous_attempts };
+        }
     };
     if damage.is_complete {
         return attempts;
@@ -67,12 +86,11 @@ pub(super) async fn attempt(
     RefetchAttempts { has_failed: true, has_warned: true, ..attempts }
 }
 
-/// Downloads the lost files in `stems` from their origins again. Skips a file if some member still has it. Also skips it if
-/// `is_responsible(key)` is `false`, meaning that this node is not responsible for the file.
+/// Downloads the lost files in `stems` from their origins again. Skips a file if some member still has it.
 pub(in crate::keep) async fn refetch(
     keeps: &Keeps,
     mut stems: Vec<StoredStem<'_>>,
-    is_responsible: impl Fn(&str) -> bool,
+    cause: RefetchCause,
 ) -> RefetchOutcome {
     let mut outcome = RefetchOutcome::NotNeeded;
     let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
@@ -92,10 +110,11 @@ pub(in crate::keep) async fn refetch(
     if paths.extract_if(.., |(path, _)| path.is_offline()).count() > 0 {
         outcome = RefetchOutcome::Failed("the node is offline".to_owned());
     }
+    let is_background = cause == RefetchCause::Background;
     let mut failure_count = 0;
     for (path, stored_stem) in paths {
         if failure_count == MAX_FAILURES
-            || !is_responsible(stored_stem.stem)
+            || is_background && !keeps.owns(stored_stem.stem)
             || !is_missing_locally(keeps, stored_stem).await
         {
             continue;
@@ -103,7 +122,16 @@ pub(in crate::keep) async fn refetch(
         let is_pointer = !stored_stem.is_blob && path.is_by_branch_or_tag();
         let blob = stored_stem.is_blob.then_some(&**stored_stem.stem);
         tracing::debug!(key = &*redacted(stored_stem.stem), "fetching a kept file again");
+        let may_wait = is_background && path.route().settings.mirror.is_some();
+        let path = if may_wait { path.in_background() } else { path };
         let failure = path.refetch(proxy, stored_stem.part_to_refetch(), blob).await.err();
+        if may_wait && matches!(failure, Some(RefetchError::Status(StatusCode::TOO_MANY_REQUESTS)))
+        {
+            return match outcome {
+                RefetchOutcome::Failed(_) => outcome,
+                _ => RefetchOutcome::Postponed,
+            };
+        }
         failure_count += usize::from(failure.is_some());
         let is_not_found = |error: &_| matches!(error, RefetchError::Status(StatusCode::NOT_FOUND));
         let counts_as_loss = !is_pointer || !failure.as_ref().is_none_or(is_not_found);
