@@ -112,6 +112,37 @@ fn a_purge_during_a_fill_costs_no_second_download() {
 }
 
 #[test]
+fn a_first_response_that_ranges_have_overtaken_is_closed() {
+    // The rest of the first response must not fit into the sockets.
+    let file = Bytes::from(random_bytes(1, 5 * SLICE));
+    let (hub, _) = hub(&file);
+    let served = file.clone();
+    let part = move |range: Option<&str>| {
+        Reply::ranged(range, served.len(), |part| served.slice(part)).with("accept-ranges: bytes")
+    };
+    let (first, hold) = part(None).held_at(1000);
+    let unfinished = Arc::new(parking_lot::Mutex::new(()));
+    let guard = unfinished.lock();
+    let gate = unfinished.clone();
+    hub.decides("/signed/0/0", move |asked| match (&*asked.method, asked.field("range")) {
+        ("GET", None) => first.clone(),
+        (_, Some(range)) if range.ends_with(&(5 * SLICE - 1).to_string()) => {
+            let gate = gate.clone();
+            part(Some(range)).calls_at(1, move || drop(gate.lock()))
+        }
+        (_, range) => part(range),
+    });
+    let mirror = Mirror::start(&route(&hub), &["--size", "256MiB"]);
+    let whole = mirror.open(BRANCH, &[]);
+    check_slice(&mirror, &file, 1);
+    hold.release();
+    let is_closed = |asked: &Asked| asked.field("range").is_none() && asked.answered == Some(false);
+    wait_until("the first response is closed", || hub.count(is_closed) > 0);
+    drop(guard);
+    assert!(whole.whole().unwrap().body == file);
+}
+
+#[test]
 fn the_check_of_a_digest_copies_no_slice_and_is_no_use_of_it() {
     let file = Bytes::from(random_bytes(1, 3 * SLICE));
     let (hub, _) = hub(&file);
