@@ -1,7 +1,6 @@
 //! S3 ListObjects. A prefix such as `ORG/MODEL/` lists that model's files. A shorter prefix, such as `ORG/`, lists the cached models.
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use http::Method;
 use straightway_artifacts::inventory::Artifact;
@@ -9,20 +8,15 @@ use straightway_mirrors::ArtifactName;
 use straightway_s3::{
     ErrorCode, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope, S3Error,
 };
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::timeout;
 
 use super::bucket::MirrorBucket;
 use super::model::PinnedModel;
-use super::model_list::ModelLister;
+use super::model_list::{ModelLister, lock_inventory};
 use super::refusal;
 use crate::served::ProxyCacheOutcome;
 
 /// Maximum number of files sampled to decide whether a cached model version is available to all clients, or is private to one hub account.
 const MAX_SAMPLED_FILES: usize = 4;
-const INVENTORY_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Lets only one S3 client at a time scan the inventory of stored artifacts, so that admin commands do not queue behind many scans.
-static INVENTORY_LOCK: Semaphore = Semaphore::const_new(1);
 
 /// A model version that has files in the cache.
 struct StoredVersion {
@@ -185,12 +179,6 @@ async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool
         }
     }
     false
-}
-
-pub(super) async fn lock_inventory() -> Result<SemaphorePermit<'static>, S3Error> {
-    let permit = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await;
-    let message = "too many clients search the stored models; try again, or use a longer prefix";
-    permit.ok().and_then(Result::ok).ok_or_else(|| S3Error::new(ErrorCode::SlowDown, message))
 }
 
 async fn stored_versions(

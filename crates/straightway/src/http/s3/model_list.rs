@@ -1,16 +1,18 @@
 //! [`ModelLister`]: adds one model's files to a page of a listing. It reads only the folders that the prefix needs, and leaves out the
 //! files that an offline node could not deliver.
 use std::collections::HashSet;
+use std::time::Duration;
 
 use http::Method;
 use straightway_mirrors::record::{encoded_path, is_safe_path};
 use straightway_mirrors::{ArtifactName, HubRepository, ListedFile, TableRow};
 use straightway_proxy::StoredFileFilter;
 use straightway_s3::{ErrorCode, FileInfo, ModelFolder, Pager, S3Error, object_etag};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
 use super::bucket::MirrorBucket;
 use super::file_list::FileListReader;
-use super::list::lock_inventory;
 use super::model::PinnedModel;
 use super::refusal::unavailable;
 
@@ -20,6 +22,9 @@ const MAX_SUBFOLDERS: usize = 16;
 const MISSES_BEFORE_SCAN: usize = 100;
 /// Maximum number of failed lookups for one page. The inventory does not rule out files that are stored for other logins.
 const MAX_MISSES: usize = 2000;
+const INVENTORY_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Lets only one S3 client at a time scan the inventory of stored artifacts, so that admin commands do not queue behind many scans.
+static INVENTORY_LOCK: Semaphore = Semaphore::const_new(1);
 const TOO_MANY_MISSES_MESSAGE: &str =
     "too many files with this prefix are stored only for other logins; use a longer prefix";
 const NO_FILE_MESSAGE: &str =
@@ -257,4 +262,10 @@ impl<'a, 'p> ModelLister<'a, 'p> {
             .await
             .ok_or_else(|| unavailable(UNKNOWN_FILES_MESSAGE))
     }
+}
+
+pub(super) async fn lock_inventory() -> Result<SemaphorePermit<'static>, S3Error> {
+    let permit = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await;
+    let message = "too many clients search the stored models; try again, or use a longer prefix";
+    permit.ok().and_then(Result::ok).ok_or_else(|| S3Error::new(ErrorCode::SlowDown, message))
 }
