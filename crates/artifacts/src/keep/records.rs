@@ -54,7 +54,7 @@ impl RecordCache {
             match self.by_name.get_value_or_guard_async(&key).await {
                 Ok((known, _)) if known.generation >= generation => return Some(known),
                 Ok(_) => {
-                    drop(self.by_name.remove_if(&key, |(known, _)| known.generation < generation))
+                    drop(self.by_name.remove_if(&key, |(known, _)| known.generation < generation));
                 }
                 Err(guard) => break guard,
             }
