@@ -268,7 +268,10 @@ impl MirrorHandler<'_> {
                 continue;
             };
             let headers = name_entry.head.headers_mut();
-            if let Some(former_headers) = former::extract_headers(headers).filter(is_same_file) {
+            // A former version needs its list, because `rm` of that version leaves the entry of the present one.
+            if list_response.is_some()
+                && let Some(former_headers) = former::extract_headers(headers).filter(is_same_file)
+            {
                 *headers = former_headers;
             }
             if is_same_file(headers) {
