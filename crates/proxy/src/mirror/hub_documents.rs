@@ -20,6 +20,8 @@ use crate::store::responses::now;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnMissingPage {
     Fetch,
+    /// Fetch ten times as much, for a repository of which clients use many files.
+    FetchMore,
     Fail,
 }
 
@@ -36,6 +38,7 @@ impl OnMissingPage {
     fn is_at_limit(self, pages: usize, memory_bytes: usize) -> bool {
         match self {
             Self::Fetch => pages >= 10 || memory_bytes >= 512 << 10,
+            Self::FetchMore => pages >= 100 || memory_bytes >= 5 << 20,
             Self::Fail => pages >= 1000 || memory_bytes >= MAX_TABLE_BYTES / 4 * 3,
         }
     }

@@ -8,6 +8,7 @@
 mod public;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -20,8 +21,9 @@ use straightway_mirrors::{Digest, FreshnessClass, HubRequest, Preset};
 use super::former;
 use super::hub_documents::OnMissingPage;
 use super::permit::is_large_file;
-use super::reader::{MirrorReader, NodePath, ReadFailure, read_body};
+use super::reader::{MirrorReader, NodePath, read_body};
 use super::service::MirrorService;
+use super::tables::ListEnd;
 use crate::logged::LoggedResult as _;
 use crate::origin::accounts::mark_as_background;
 use crate::origin::verdict::is_withdrawal;
@@ -35,6 +37,8 @@ use crate::upstream::{IMMUTABLE_LIFETIME, OriginBody, OriginError};
 
 /// How long to wait before retrying a file list that exceeded the size limit.
 const OVERSIZED_LIST_RETRY_DELAY: Duration = Duration::from_hours(1);
+/// A long list is worth its requests once clients have asked for more than this many of its files.
+const FILES_BEFORE_LONG_LIST: usize = 8;
 /// Maximum length of a body that is prefetched in the background.
 const MAX_PREFETCH_BYTES: usize = 64 << 20;
 
@@ -220,17 +224,29 @@ impl PrefetchJob {
                 prefetch_branch_info(reader, hub_request, commit).await;
                 (true, self.lifetime())
             });
-        let list_prefetch = prefetches.run_once(("list", &key), async {
-            let _permit = prefetches.fetch_permits.acquire().await;
-            match reader.search(hub_request, commit, OnMissingPage::Fetch).await {
-                Err(ReadFailure::TooLong) => {
-                    let url = self.request.logged_url();
-                    tracing::debug!(%url, "the repository has too many files to prefetch its list");
-                    (true, OVERSIZED_LIST_RETRY_DELAY)
+        let key = &key;
+        let fetch_list = |extent| {
+            prefetches.run_once(("list", key, extent == OnMissingPage::Fetch), async move {
+                let _permit = prefetches.fetch_permits.acquire().await;
+                let end = reader.read_list(&hub_request.repository, commit, extent).await.end;
+                if end != ListEnd::TooLong {
+                    return (end == ListEnd::Complete, self.lifetime());
                 }
-                result => (result.is_ok(), self.lifetime()),
+                prefetches.long_lists.get_or_renew(key, |_, _| true);
+                (true, OVERSIZED_LIST_RETRY_DELAY)
+            })
+        };
+        let list_prefetch = async {
+            let is_available = fetch_list(OnMissingPage::Fetch).await;
+            // `warm` fetches its list itself.
+            if !self.request.is_warming()
+                && let Some((file_count, _)) = prefetches.long_lists.get(key)
+                && file_count.fetch_add(1, Ordering::Relaxed) >= FILES_BEFORE_LONG_LIST
+            {
+                fetch_list(OnMissingPage::FetchMore).await;
             }
-        });
+            is_available
+        };
         join(Box::pin(branch_prefetch), Box::pin(list_prefetch)).await.1
     }
 

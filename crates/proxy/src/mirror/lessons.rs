@@ -1,5 +1,6 @@
 //! [`PrefetchState`]: limits and deduplicates the background requests with which a mirror prefetches data for outages.
 use std::hash::Hash;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ pub(super) struct PrefetchState {
     /// cannot block revalidations.
     pub(super) tasks: BackgroundTasks,
     pub(super) fetch_permits: Semaphore,
+    /// For each list of which only the start was prefetched, the number of its files that clients have asked for.
+    pub(super) long_lists: BoundedTable<Arc<AtomicUsize>, MAX_RESULTS>,
     search_permits: Semaphore,
     attempts: BoundedTable<PrefetchAttempt, MAX_RESULTS>,
     /// The URLs with running background tasks that the `warm` command waits for. Each task holds the strong reference to its URL.
@@ -34,6 +37,7 @@ impl Default for PrefetchState {
         Self {
             tasks: BackgroundTasks::default(),
             fetch_permits: Semaphore::new(MAX_CONCURRENT_LISTS),
+            long_lists: BoundedTable::default(),
             search_permits: Semaphore::new(MAX_CONCURRENT_LISTS),
             attempts: BoundedTable::default(),
             awaited_urls: Mutex::default(),

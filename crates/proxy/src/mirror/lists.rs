@@ -11,7 +11,7 @@ use straightway_mirrors::{
 
 use super::document_reader::MAX_DESCRIPTION_BYTES;
 pub(super) use super::hub_documents::{OnMissingPage, read_to_vec};
-use super::reader::{MirrorReader, ReadFailure};
+use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::tables::{ListEnd, ListTable};
 use crate::logged::LoggedResult as _;
@@ -203,23 +203,6 @@ impl MirrorReader<'_> {
     ) -> Option<ServiceEntry> {
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         records.version(commit).await?.artifact.description.clone()
-    }
-
-    /// Reads the commit's whole file list, and answers a request for a file from it.
-    pub(super) async fn search(
-        self,
-        request: &HubRequest,
-        commit: &str,
-        on_missing: OnMissingPage,
-    ) -> Result<Response<String>, ReadFailure> {
-        let table = self.read_list(&request.repository, commit, on_missing).await;
-        match table.end {
-            ListEnd::Complete => {
-                file_response(&table, request, commit).ok_or(ReadFailure::Unavailable)
-            }
-            ListEnd::TooLong => Err(ReadFailure::TooLong),
-            ListEnd::Missing(_) => Err(ReadFailure::Unavailable),
-        }
     }
 
     /// Whether the file list of the requested commit is kept (protected from eviction).
