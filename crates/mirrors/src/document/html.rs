@@ -33,7 +33,7 @@ impl HtmlScanner {
                 bytes = rest;
             }
             let max_len = bytes.len().min(MAX_TAG_BYTES - self.buffer.len());
-            let end = bytes[..max_len].iter().position(|byte| self.ends_tag(*byte));
+            let end = self.find_tag_end(&bytes[..max_len]);
             let (tag_bytes, rest) = bytes.split_at(end.map_or(max_len, |end| end + 1));
             self.buffer.extend_from_slice(tag_bytes);
             if end.is_some() || self.buffer.len() == MAX_TAG_BYTES {
@@ -54,16 +54,24 @@ impl HtmlScanner {
         self.buffer
     }
 
-    fn ends_tag(&mut self, byte: u8) -> bool {
-        if let Some(quote) = self.quote {
-            self.quote = (byte != quote).then_some(quote);
-            return false;
+    fn find_tag_end(&mut self, bytes: &[u8]) -> Option<usize> {
+        let mut offset = 0;
+        loop {
+            if let Some(quote) = self.quote {
+                offset += memchr::memchr(quote, &bytes[offset..])? + 1;
+                self.quote = None;
+            }
+            if !self.is_after_equals {
+                offset += memchr::memchr2(b'=', b'>', &bytes[offset..])?;
+            }
+            let byte = *bytes.get(offset)?;
+            if byte == b'>' {
+                return Some(offset);
+            }
+            self.quote = matches!(byte, b'"' | b'\'').then_some(byte);
+            self.is_after_equals = byte == b'=' || byte.is_ascii_whitespace();
+            offset += 1;
         }
-        if self.is_after_equals && matches!(byte, b'"' | b'\'') {
-            self.quote = Some(byte);
-        }
-        self.is_after_equals = byte == b'=' || self.is_after_equals && byte.is_ascii_whitespace();
-        byte == b'>'
     }
 }
 
@@ -84,7 +92,10 @@ pub(super) fn map_attribute(
         Some((map(&old_value).filter(|new_value| *new_value != old_value)?, range))
     });
     let Some((new_value, range)) = replacement else { return out.extend_from_slice(tag) };
-    let escaped = new_value.replace('&', "&amp;").replace('"', "&quot;");
+    let escaped = match memchr::memchr2(b'&', b'"', new_value.as_bytes()) {
+        Some(_) => new_value.replace('&', "&amp;").replace('"', "&quot;"),
+        None => new_value,
+    };
     for part in [&tag[..range.start], b"\"", escaped.as_bytes(), b"\"", &tag[range.end..]] {
         out.extend_from_slice(part);
     }
@@ -124,7 +135,9 @@ fn attribute_ranges(tag: &[u8]) -> impl Iterator<Item = (&[u8], Option<Range<usi
         }
         let value_start = skip_whitespace(offset + 1)?;
         offset = match tag[value_start] {
-            quote @ (b'"' | b'\'') => find_from(value_start + 1, &|byte| byte == quote)? + 1,
+            quote @ (b'"' | b'\'') => {
+                value_start + memchr::memchr(quote, &tag[value_start + 1..])? + 2
+            }
             _ => find_from(value_start, &is_delimiter)?,
         };
         Some((&tag[name_start..name_end], Some(value_start..offset)))

@@ -1,4 +1,7 @@
 //! Edits the object members with a given name in streamed JSON. Text inside string values is never mistaken for a member name.
+use memchr::memmem::Finder;
+
+use super::token::{JsonToken, decode_string};
 
 /// Maximum length in bytes of a JSON string to rewrite. Longer strings pass through unchanged.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
@@ -13,38 +16,41 @@ pub(super) enum MemberEdit {
 }
 
 /// Edits all object members with a given name in streamed JSON.
+///
+/// It searches for the quoted name and does not track other strings. In valid JSON, no letter follows a closing quote, so the first quote
+/// of a match either follows a backslash or opens a string.
 #[derive(Debug)]
 pub(super) struct JsonScanner {
-    member_name: &'static str,
+    quoted_name: Box<Finder<'static>>,
     edit: MemberEdit,
     state: JsonScanState,
     /// The current JSON string, including quotes. It is buffered only while it may still need rewriting.
     buffer: Vec<u8>,
-    /// Whether the last byte began an escape in a string.
-    is_escaped: bool,
+    previous_byte: u8,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum JsonScanState {
-    BetweenStrings,
-    /// Inside a string that is still short enough to be the wanted member name.
+    Searching,
+    /// Inside a string that has matched the wanted name so far.
     InName,
     /// After a string that matches the wanted name. The string is a member name only if a colon follows.
     BeforeColon,
     BeforeValue,
-    InValue,
-    /// Inside a string that is copied to the output unchanged.
-    InOther,
+    InValue {
+        token: JsonToken,
+        len: usize,
+    },
 }
 
 impl JsonScanner {
     pub(super) fn new(member_name: &'static str, edit: MemberEdit) -> Self {
         Self {
-            member_name,
+            quoted_name: Box::new(Finder::new(&format!("\"{member_name}\"")).into_owned()),
             edit,
-            state: JsonScanState::BetweenStrings,
+            state: JsonScanState::Searching,
             buffer: Vec::new(),
-            is_escaped: false,
+            previous_byte: b' ',
         }
     }
 
@@ -54,16 +60,9 @@ impl JsonScanner {
         map: &dyn Fn(&str) -> Option<String>,
         out: &mut Vec<u8>,
     ) {
-        loop {
-            let plain = match self.state {
-                JsonScanState::BetweenStrings => memchr::memchr(b'"', bytes),
-                JsonScanState::InOther if !self.is_escaped => memchr::memchr2(b'"', b'\\', bytes),
-                _ => Some(0),
-            };
-            let (plain, rest) = bytes.split_at(plain.unwrap_or(bytes.len()));
-            out.extend_from_slice(plain);
-            let Some((byte, rest)) = rest.split_first() else { return };
-            self.push_byte(*byte, map, out);
+        while !bytes.is_empty() {
+            let (consumed, rest) = bytes.split_at(self.step(bytes, map, out));
+            self.previous_byte = consumed.last().copied().unwrap_or(self.previous_byte);
             bytes = rest;
         }
     }
@@ -72,78 +71,84 @@ impl JsonScanner {
         self.buffer
     }
 
-    fn push_byte(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
-        match (self.state, byte) {
-            (JsonScanState::InName | JsonScanState::InValue | JsonScanState::InOther, _) => {
-                self.push_string_byte(byte, map, out);
+    /// Returns the number of bytes consumed, which is zero only if the state has changed.
+    fn step(
+        &mut self,
+        bytes: &[u8],
+        map: &dyn Fn(&str) -> Option<String>,
+        out: &mut Vec<u8>,
+    ) -> usize {
+        let name = self.quoted_name.needle();
+        match (&mut self.state, bytes[0]) {
+            (JsonScanState::Searching, b'"') if self.previous_byte != b'\\' => {
+                self.buffer.push(b'"');
+                self.state = JsonScanState::InName;
+            }
+            (JsonScanState::Searching, _) => {
+                // A name that begins in the last bytes may end in the next chunk, so these are read one by one.
+                let tail_start = bytes.len().saturating_sub(name.len());
+                let len = self.quoted_name.find(bytes).unwrap_or(tail_start).max(1);
+                out.extend_from_slice(&bytes[..len]);
+                return len;
+            }
+            (JsonScanState::InName, byte) if byte == name[self.buffer.len()] => {
+                self.buffer.push(byte);
+                if self.buffer.len() == name.len() {
+                    self.state = JsonScanState::BeforeColon;
+                }
             }
             // Drop whitespace between the name and the colon. The name is still buffered, so preserving the whitespace would need an
             // unbounded buffer.
-            (JsonScanState::BeforeColon, _) if byte.is_ascii_whitespace() => {}
+            (JsonScanState::BeforeColon, byte) if byte.is_ascii_whitespace() => {}
             (JsonScanState::BeforeColon, b':') => {
+                self.state = JsonScanState::BeforeValue;
                 if let MemberEdit::Name(new_name) = self.edit {
                     self.buffer = format!("\"{new_name}\"").into_bytes();
+                    self.state = JsonScanState::Searching;
                 }
                 out.append(&mut self.buffer);
-                out.push(byte);
-                self.state = match self.edit {
-                    MemberEdit::Value => JsonScanState::BeforeValue,
-                    MemberEdit::Name(_) => JsonScanState::BetweenStrings,
-                };
+                out.push(b':');
             }
-            (JsonScanState::BeforeValue, _) if byte.is_ascii_whitespace() => out.push(byte),
-            (previous_state, b'"') => {
-                out.append(&mut self.buffer);
-                self.buffer.push(byte);
-                self.state = if previous_state == JsonScanState::BeforeValue {
-                    JsonScanState::InValue
-                } else {
-                    JsonScanState::InName
-                };
+            (JsonScanState::BeforeValue, byte) if byte.is_ascii_whitespace() => out.push(byte),
+            (JsonScanState::BeforeValue, b'"') => {
+                self.state = JsonScanState::InValue { token: JsonToken::new(b'"'), len: 0 };
+                return 0;
+            }
+            (JsonScanState::InValue { token, len }, _) => {
+                let end = token.find_end(bytes);
+                let part = &bytes[..end.unwrap_or(bytes.len())];
+                self.buffer.extend_from_slice(part);
+                *len += part.len();
+                if *len > MAX_VALUE_BYTES {
+                    out.append(&mut self.buffer);
+                }
+                if end.is_some() {
+                    match decode_string(&self.buffer).and_then(|link| map(&link)) {
+                        Some(new_link) => write_string(new_link, out),
+                        None => out.extend_from_slice(&self.buffer),
+                    }
+                    self.buffer.clear();
+                    self.state = JsonScanState::Searching;
+                }
+                return part.len();
             }
             _ => {
                 out.append(&mut self.buffer);
-                out.push(byte);
-                self.state = JsonScanState::BetweenStrings;
+                self.state = JsonScanState::Searching;
+                return 0;
             }
         }
+        1
     }
+}
 
-    fn push_string_byte(
-        &mut self,
-        byte: u8,
-        map: &dyn Fn(&str) -> Option<String>,
-        out: &mut Vec<u8>,
-    ) {
-        let ends_string = byte == b'"' && !self.is_escaped;
-        self.is_escaped = byte == b'\\' && !self.is_escaped;
-        self.buffer.push(byte);
-        self.state = match self.state {
-            JsonScanState::InName if ends_string && self.buffer_matches_name() => {
-                JsonScanState::BeforeColon
-            }
-            JsonScanState::InValue if ends_string => {
-                let link = serde_json::from_slice::<String>(&self.buffer).ok();
-                if let Some(new_link) = link.and_then(|link| map(&link)) {
-                    self.buffer = serde_json::Value::String(new_link).to_string().into_bytes();
-                }
-                JsonScanState::BetweenStrings
-            }
-            _ if ends_string => JsonScanState::BetweenStrings,
-            JsonScanState::InName if self.buffer.len() <= self.member_name.len() + 1 => {
-                JsonScanState::InName
-            }
-            JsonScanState::InValue if self.buffer.len() <= MAX_VALUE_BYTES => {
-                JsonScanState::InValue
-            }
-            _ => JsonScanState::InOther,
-        };
-        if matches!(self.state, JsonScanState::BetweenStrings | JsonScanState::InOther) {
-            out.append(&mut self.buffer);
-        }
+fn write_string(text: String, out: &mut Vec<u8>) {
+    // Unlike `any`, a fold has no early exit, so it compiles to vector instructions.
+    let needs_escape = |byte| matches!(byte, ..b' ' | b'"' | b'\\');
+    if text.bytes().fold(false, |found, byte| found | needs_escape(byte)) {
+        return out.extend(serde_json::Value::String(text).to_string().into_bytes());
     }
-
-    fn buffer_matches_name(&self) -> bool {
-        self.buffer[1..self.buffer.len() - 1] == *self.member_name.as_bytes()
-    }
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
 }

@@ -9,6 +9,8 @@ pub(crate) mod html;
 mod json;
 mod repodata;
 mod rewrite;
+pub(crate) mod split;
+mod token;
 
 pub use filter::{DocumentError, DocumentFilter};
 pub use repodata::{RepodataFormat, RepodataRewriter};

@@ -144,7 +144,7 @@ fn soup() -> impl Strategy<Value = Vec<u8>> {
 
 fn json() -> impl Strategy<Value = Value> {
     let text = || {
-        select(&["url", "url", "stay", "\"url\":\"a\"", "\\", "é\n", ""][..])
+        select(&["url", "url", "\"url", "\\\"url", "stay", "\"url\":\"a\"", "\\", "é\n", ""][..])
             .prop_map(str::to_owned)
     };
     let leaf = prop_oneof![1 => Just(Value::Null), 4 => text().prop_map(Value::String)];
@@ -182,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn json_stays_equal_apart_from_the_members(value in json(), step in 1..9_usize) {
+    fn json_stays_equal_apart_from_the_members(value in json(), step in 1..40_usize) {
         let mut expected = value.clone();
         map_members(&mut expected);
         for text in [format!("{value}"), format!("{value:#}").replace("\": ", "\" : ")] {

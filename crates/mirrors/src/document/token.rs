@@ -1,0 +1,64 @@
+//! Finds the end of one value in streamed JSON, without parsing it.
+use std::borrow::Cow;
+use std::mem::take;
+
+use memchr::{memchr, memchr_iter, memchr3};
+
+/// A JSON value whose end has not been seen yet.
+#[derive(Debug)]
+pub(super) struct JsonToken {
+    first_byte: u8,
+    /// The number of open brackets of the same kind as `first_byte`. The other kind cannot end the value.
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl JsonToken {
+    pub(super) fn new(first_byte: u8) -> Self {
+        Self { first_byte, depth: 0, is_in_string: false, is_escaped: false }
+    }
+
+    /// Returns the offset behind the value, if it ends in `bytes`. The first call includes the value's first byte.
+    pub(super) fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
+        let last_byte = match self.first_byte {
+            b'{' => b'}',
+            b'[' => b']',
+            b'"' => b'"',
+            _ => return bytes.iter().position(|byte| b",]} \t\r\n".contains(byte)),
+        };
+        let mut offset = 0;
+        while offset < bytes.len() {
+            offset += usize::from(take(&mut self.is_escaped));
+            let rest = &bytes[offset..];
+            let stop = memchr3(self.first_byte, last_byte, b'\\', rest);
+            if last_byte != b'"' {
+                // Quotes are too frequent to stop at each. None of these is escaped, so their number tells whether a string is open.
+                self.is_in_string ^=
+                    memchr_iter(b'"', &rest[..stop.unwrap_or(rest.len())]).count() % 2 == 1;
+            }
+            offset += stop? + 1;
+            match bytes[offset - 1] {
+                b'\\' => self.is_escaped = true,
+                b'"' => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string => {}
+                b'{' | b'[' => self.depth += 1,
+                _ => self.depth = self.depth.saturating_sub(1),
+            }
+            if self.depth == 0 && !self.is_in_string {
+                return Some(offset);
+            }
+        }
+        None
+    }
+}
+
+/// Decodes a JSON string, which includes its quotes.
+pub(super) fn decode_string(string: &[u8]) -> Option<Cow<'_, str>> {
+    match string {
+        [b'"', text @ .., b'"'] if memchr(b'\\', text).is_none() => {
+            str::from_utf8(text).ok().map(Cow::Borrowed)
+        }
+        _ => serde_json::from_slice(string).ok(),
+    }
+}
