@@ -4,6 +4,7 @@ use std::io::{self, Write as _};
 use flate2::write::MultiGzDecoder;
 use thiserror::Error;
 
+use super::gzip::GzipWriter;
 use super::rewrite::Rewriter;
 
 /// Maximum document size in bytes, both before and after decompression.
@@ -39,6 +40,8 @@ pub enum DocumentError {
 pub struct DocumentFilter {
     decoder: Option<Box<MultiGzDecoder<Vec<u8>>>>,
     rewriter: Option<Rewriter>,
+    encoder: Option<Box<GzipWriter>>,
+    max_ratio: u64,
     input_bytes: u64,
     decoded_bytes: u64,
     output_bytes: u64,
@@ -48,7 +51,27 @@ impl DocumentFilter {
     /// Creates a filter for one document. It decompresses the input if `is_gzip` is set, and then applies `rewriter`, if any.
     pub fn new(is_gzip: bool, rewriter: Option<Rewriter>) -> Self {
         let decoder = is_gzip.then(|| Box::new(MultiGzDecoder::new(Vec::new())));
-        Self { decoder, rewriter, input_bytes: 0, decoded_bytes: 0, output_bytes: 0 }
+        Self {
+            decoder,
+            rewriter,
+            encoder: None,
+            max_ratio: MAX_COMPRESSION_RATIO,
+            input_bytes: 0,
+            decoded_bytes: 0,
+            output_bytes: 0,
+        }
+    }
+
+    /// Makes the output gzip. The limits still apply to the text.
+    #[must_use]
+    pub fn compressed(self) -> Self {
+        Self { encoder: Some(Box::default()), ..self }
+    }
+
+    /// Accepts any compression ratio, for input that the node has compressed or checked itself.
+    #[must_use]
+    pub fn trusted(self) -> Self {
+        Self { max_ratio: u64::MAX, ..self }
     }
 
     /// Processes a prefix of `input`, and returns the number of bytes consumed. Appends any output to `out`.
@@ -72,7 +95,10 @@ impl DocumentFilter {
             self.write_decoded(0, &decoder.finish()?, out)?;
         }
         if let Some(rewriter) = self.rewriter {
-            rewriter.finish(out);
+            rewriter.finish(self.encoder.as_mut().map_or(out, |encoder| &mut encoder.text));
+        }
+        if let Some(mut encoder) = self.encoder {
+            encoder.compress(true, out)?;
         }
         Ok(())
     }
@@ -83,21 +109,29 @@ impl DocumentFilter {
         decoded: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(), DocumentError> {
-        let len_before = out.len();
+        let text = self.encoder.as_mut().map_or(&mut *out, |encoder| &mut encoder.text);
+        let len_before = text.len();
+        // Leave room for links that grow.
+        text.reserve(decoded.len() + decoded.len() / 8);
         let limit = if let Some(rewriter) = &mut self.rewriter {
-            rewriter.push(decoded, out);
+            rewriter.push(decoded, text);
             MAX_REWRITTEN_BYTES
         } else {
-            out.extend_from_slice(decoded);
+            text.extend_from_slice(decoded);
             MAX_BYTES
         };
         self.input_bytes += consumed_bytes as u64;
         self.decoded_bytes += decoded.len() as u64;
-        self.output_bytes += (out.len() - len_before) as u64;
+        self.output_bytes += (text.len() - len_before) as u64;
+        if let Some(encoder) = &mut self.encoder {
+            encoder.compress(false, out)?;
+        }
         let largest_total = self.input_bytes.max(self.decoded_bytes).max(self.output_bytes);
         if largest_total > limit {
             Err(DocumentError::TooLong(limit))
-        } else if largest_total > RATIO_EXEMPT_BYTES.max(self.input_bytes * MAX_COMPRESSION_RATIO) {
+        } else if largest_total
+            > RATIO_EXEMPT_BYTES.max(self.input_bytes.saturating_mul(self.max_ratio))
+        {
             Err(DocumentError::TooCompressed)
         } else if self.input_bytes > 2 * self.decoded_bytes + MAX_PADDING_BYTES {
             Err(io::Error::other("it goes on without any content").into())

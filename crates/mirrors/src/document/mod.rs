@@ -5,6 +5,7 @@ mod codec;
 pub(crate) mod elements;
 mod entries;
 mod filter;
+mod gzip;
 pub(crate) mod html;
 mod json;
 mod repodata;

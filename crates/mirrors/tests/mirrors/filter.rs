@@ -1,5 +1,5 @@
 //! The filter, with long, hostile and damaged documents.
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::iter::{once, repeat_n};
 
 use flate2::Compression;
@@ -108,6 +108,7 @@ fn a_bomb_is_refused_in_one_member_or_many() {
     let member = gzip(&zeros);
     let error = refusal(DocumentFilter::new(true, None), b"", &member, 70 * member.len());
     assert!(matches!(error, DocumentError::TooCompressed), "{error}");
+    run(DocumentFilter::new(true, None).trusted(), repeat_n(&member[..], 70), |_| {}).unwrap();
 
     // A flush ends the blocks at a whole byte, so they can be repeated.
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
@@ -156,4 +157,31 @@ fn truncated_and_damaged_gzip_is_refused() {
         assert!(decoded([&packed[..], after]).is_err());
     }
     assert!(decoded([SHORT]).is_err());
+}
+
+#[test]
+fn compressed_output_is_one_gzip_member_with_the_same_text() {
+    for files in [0, 1, 500, 10_000_u64] {
+        let entry =
+            |file: u64| format!(r#"{{"url":"{:x}"}},"#, file.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let mut text = (0..files).map(entry).collect::<Vec<_>>().concat();
+        // The rewriter then still holds a link at the end.
+        text.truncate(text.len().saturating_sub(3));
+        let packed = gzip(text.as_bytes());
+        let expected = decoded([&packed[..]]).unwrap();
+        let mut first = None;
+        for (is_gzip, input, step) in
+            [(true, &packed[..], 999), (false, text.as_bytes(), usize::MAX)]
+        {
+            let mut out = Vec::new();
+            run(rewriting(is_gzip).compressed(), input.chunks(step), |bytes| out.extend(bytes))
+                .unwrap();
+            let mut rest = &out[..];
+            let mut unpacked = Vec::new();
+            flate2::bufread::GzDecoder::new(&mut rest).read_to_end(&mut unpacked).unwrap();
+            assert!(unpacked == expected && rest.is_empty(), "{files} files");
+            assert!(out.len() < 200 + expected.len() * 45 / 100, "{} bytes", out.len());
+            assert!(*first.get_or_insert(out.clone()) == out, "the bytes depend on the split");
+        }
+    }
 }
