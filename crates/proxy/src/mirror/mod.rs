@@ -38,6 +38,7 @@ mod learn;
 mod lessons;
 pub(crate) mod lfs;
 mod lfs_links;
+mod links;
 mod lists;
 mod member_links;
 pub(crate) mod page_spans;

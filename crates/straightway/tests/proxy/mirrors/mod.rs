@@ -20,6 +20,7 @@ mod keeps;
 mod known;
 mod last_good;
 mod lfs;
+mod link_folders;
 mod long_exports;
 mod name_rules;
 mod names;
