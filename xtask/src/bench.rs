@@ -12,6 +12,8 @@ pub(crate) enum Benchmark {
     /// The node's whole workloads, hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
     #[value(aliases = ["http", "proxy"])]
     Node,
+    /// Installs with npm, pnpm, uv, hf and skopeo, beside nginx, Verdaccio, proxpi, olah and the Distribution registry; as root
+    Installs,
     /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root
     Cold,
     /// 1.5 million small objects: memory, restart, lists and purges
@@ -45,9 +47,14 @@ pub(crate) enum Benchmark {
 }
 
 impl Benchmark {
-    /// The arguments by which cargo finds the benchmark's package, and builds no other one.
-    fn package(self) -> [&'static str; 2] {
+    /// The command that runs the benchmark of this name, and builds no other one.
+    fn command(self, name: &str) -> Command {
         let manifest = match self {
+            Self::Installs => {
+                let mut python = Command::new("python3");
+                python.args(["-B", "bench/installs/main.py"]);
+                return python;
+            }
             Self::Node
             | Self::Cold
             | Self::Keys
@@ -65,7 +72,10 @@ impl Benchmark {
             Self::Cluster => "bench/cluster/Cargo.toml",
             Self::All => "bench/Cargo.toml",
         };
-        ["--manifest-path", manifest]
+        let mut command = cargo();
+        command.args(["run", "--release", "--target-dir", "bench/target"]);
+        command.args(["--manifest-path", manifest, "--bin", name, "--"]);
+        command
     }
 
     /// Whether the benchmark starts the release build of the program.
@@ -73,6 +83,7 @@ impl Benchmark {
         matches!(
             self,
             Self::Node
+                | Self::Installs
                 | Self::Cold
                 | Self::Keys
                 | Self::Ledger
@@ -96,7 +107,6 @@ pub(crate) fn run(chosen: Benchmark, arguments: &[String]) -> bool {
 }
 
 fn run_one(benchmark: Benchmark, arguments: &[String]) -> bool {
-    let succeeds = |command: &mut Command| command.status().is_ok_and(|status| status.success());
     let has_program = arguments.iter().any(|argument| argument == "--binary");
     if benchmark.starts_nodes()
         && !has_program
@@ -109,15 +119,20 @@ fn run_one(benchmark: Benchmark, arguments: &[String]) -> bool {
     }
     let Some(name) = benchmark.to_possible_value() else { return false };
     succeeds(
-        cargo()
-            .args(["run", "--release", "--target-dir", "bench/target"])
-            .args(benchmark.package())
-            .args(["--bin", name.get_name(), "--"])
+        benchmark
+            .command(name.get_name())
             .args(arguments)
             // Cargo's setting is meant for the compiler, but Varnish uses jemalloc too.
             .env("MALLOC_CONF", "")
             .env("BENCH_JS", RIVALS),
     )
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    let status = command.status().inspect_err(|error| {
+        eprintln!("{} did not start ({error}); install it", command.get_program().display());
+    });
+    status.is_ok_and(|status| status.success())
 }
 
 /// Where the JavaScript libraries for comparison are installed.

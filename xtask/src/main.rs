@@ -93,7 +93,7 @@ enum Task {
         /// The benchmark to run
         #[arg(value_enum, default_value = "all")]
         what: bench::Benchmark,
-        /// Passed on to the benchmark. For `node`: names of parts, `--binary PATH`, `--docs` and more (bench/README.md)
+        /// Passed on to the benchmark. For `node` and `installs`: names of parts, `--binary PATH`, `--docs` and more (bench/README.md)
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },

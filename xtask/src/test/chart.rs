@@ -34,6 +34,7 @@ pub(super) fn chart(tally: &mut Tally) {
         "--no-cache",
         "--extend-select=ANN,B",
         "packaging/helm/test",
+        "bench/installs",
         "bench/servers/src",
     ]);
     tally.note("chart", succeeds(&mut lint));

@@ -1,0 +1,40 @@
+"""Installs of real projects through the node, through its rivals, and with no mirror.
+
+bench/README.md has the method.
+"""
+
+import os
+import signal
+import sys
+
+import programs
+import report
+import rig
+from clients import PARTS
+from options import parse
+from rounds import compare
+from services import stand_in
+
+
+def main() -> None:
+    options = parse()
+    if os.geteuid() != 0:
+        raise rig.Failure("this benchmark makes a network namespace; run it as root")
+    parts = [PARTS[name] for name in options.parts]
+    with rig.claim_scratch():
+        programs.install_all()
+        # A stand-in fetches its project when it is first made, which needs the network.
+        for part in parts:
+            stand_in(part.kind)
+        rig.leave_network()
+        report.write([compare(part, options) for part in parts], options)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        main()
+    except rig.Failure as error:
+        sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit("interrupted")

@@ -1,0 +1,58 @@
+"""The command line."""
+
+import argparse
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from clients import PARTS
+from rig import TOP
+from servers import SERVERS
+
+
+@dataclass
+class Options:
+    parts: list[str]
+    binary: Path
+    servers: list[str]
+    rounds: int
+    slow_rounds: int
+    round_trip_ms: int
+    login: bool
+    docs: bool
+
+
+def parse() -> Options:
+    parser = argparse.ArgumentParser(prog="cargo xtask bench installs", allow_abbrev=False)
+    binary = os.environ.get("STRAIGHTWAY", TOP / "target/release/straightway")
+    add = parser.add_argument
+    add("parts", nargs="*", default=list(PARTS), metavar="PART", help=", ".join(PARTS))
+    add("--binary", type=Path, default=binary, metavar="PATH", help="a ready build of the node")
+    add("--servers", type=lambda text: text.split(","), default=list(SERVERS), help=",".join(SERVERS))
+    add("--rounds", type=positive, default=3, metavar="N", help="take the medians of N rounds (3)")
+    add(
+        "--slow-rounds",
+        type=positive,
+        default=1,
+        metavar="N",
+        help="the same for npm-real, Verdaccio, proxpi and olah (1)",
+    )
+    add("--round-trip", type=positive, default=40, dest="round_trip_ms", metavar="MS", help="to the services (40)")
+    add("--login", action="store_true", help="npm, pnpm and hf send a token of the service")
+    add("--docs", action="store_true", help="write the table and the chart into the manual")
+    options = Options(**vars(parser.parse_intermixed_args()))
+    for chosen, known in (options.parts, list(PARTS)), (options.servers, list(SERVERS)):
+        if unknown := [name for name in chosen if name not in known]:
+            parser.error(f"`{unknown[0]}` is unknown; choose from {', '.join(known)}")
+        if options.docs and chosen != known:
+            parser.error("--docs replaces all figures of the manual, so it takes no parts and no --servers")
+    options.binary = options.binary.resolve()
+    if not options.binary.is_file():
+        parser.error(f"{options.binary} is missing; name a build of the node with --binary")
+    return options
+
+
+def positive(text: str) -> int:
+    if not text.isdecimal() or int(text) == 0:
+        raise argparse.ArgumentTypeError("must be a whole number of at least 1")
+    return int(text)

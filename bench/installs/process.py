@@ -1,0 +1,87 @@
+"""A mirror's processes, with their folder, their time of day and their CPU time."""
+
+import contextlib
+import os
+import shutil
+import signal
+import struct
+import subprocess
+import time
+from pathlib import Path
+
+from programs import wall_clock
+from rig import MIRROR_PORT, NIGHT_SECONDS, SCRATCH, Failure, make_empty
+
+START_SECONDS = 180
+
+
+class Process:
+    def __init__(self) -> None:
+        self.child: subprocess.Popen[bytes] | None = None
+        self.folder = SCRATCH / "mirror"
+        make_empty(self.folder)
+        self.clock = self.write("clock", "\0" * 8)
+        self.log = self.write("log", "")
+
+    def write(self, name: str, text: str) -> Path:
+        path = self.folder / name
+        path.write_text(text)
+        return path
+
+    def start(self, *command: str | Path, ready: str = "", **variables: str) -> None:
+        """Returns when the mirror listens, and has printed `ready`."""
+        variables |= {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self.folder),
+            "LD_PRELOAD": str(wall_clock()),
+            "WALL_CLOCK": str(self.clock),
+        }
+        # The mirror also ends if this program is killed.
+        command = ("setpriv", "--pdeathsig=TERM", *command)
+        with self.log.open("w") as log:
+            self.child = subprocess.Popen(
+                command,
+                cwd=self.folder,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        deadline = time.monotonic() + START_SECONDS
+        while not (is_listening() and ready in self.log.read_text()):
+            if self.child.poll() is not None or time.monotonic() > deadline:
+                raise Failure("the mirror does not start")
+            time.sleep(0.05)
+
+    def pass_night(self) -> None:
+        with self.clock.open("r+b") as clock:
+            clock.write(struct.pack("q", NIGHT_SECONDS))
+
+    def cpu_seconds(self) -> float:
+        return tree_seconds(self.child.pid) if self.child else 0
+
+    def close(self) -> None:
+        if self.child:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.child.pid, signal.SIGKILL)
+            self.child.wait()
+        # Workers may hold the port for a moment longer than their master.
+        deadline = time.monotonic() + 10
+        while is_listening() and time.monotonic() < deadline:
+            time.sleep(0.05)
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+
+def is_listening() -> bool:
+    return f":{MIRROR_PORT:04X} 00000000:0000 0A" in Path("/proc/net/tcp").read_text()
+
+
+def tree_seconds(pid: int) -> float:
+    """The CPU time of a process and of all below it."""
+    seconds = 0.0
+    with contextlib.suppress(OSError):
+        seconds += time.clock_gettime(~pid << 3 | 2)  # The id of clock_getcpuclockid(3).
+        for children in Path(f"/proc/{pid}/task").glob("*/children"):
+            seconds += sum(tree_seconds(int(child)) for child in children.read_text().split())
+    return seconds
