@@ -1,6 +1,7 @@
 //! The scripted origin, the stand-ins for services that are built on it, and a node in front of it.
 #![allow(dead_code, unused_imports, unreachable_pub, reason = "each test binary uses a part of it")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+pub mod documents;
 mod front;
 pub mod kinds;
 pub mod public_hub;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::json;
 use straightway_mirrors::{Algorithm, Digest};
 
+use super::documents::{abbreviated, encoded};
 use super::kinds::sha256;
 use super::{Asked, Origin, Reply};
 
@@ -30,7 +31,8 @@ impl Publisher {
     pub fn intercept(&self, script: impl Fn(&Asked) -> Option<Reply> + Send + Sync + 'static) {
         let shared = self.responses.clone();
         let published = move |asked: &Asked| match shared.lock().unwrap().get(&asked.target) {
-            Some((body, lines)) => lines.iter().cloned().fold(Reply::ok(body.clone()), Reply::with),
+            Some((body, lines)) => abbreviated(asked, body)
+                .unwrap_or_else(|| lines.iter().cloned().fold(encoded(asked, body), Reply::with)),
             None => Reply::status(404),
         };
         self.origin.otherwise(move |asked| script(asked).unwrap_or_else(|| published(asked)));

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 
+use super::documents::encoded;
 use super::kinds::{Item, Kind, Release, sha256};
 use super::{Asked, Hold, Origin, Reply};
 
@@ -150,6 +151,18 @@ impl Service {
         receiver
     }
 
+    /// Has the origin's replies for this path wait before their heads. A hold arrives with each request, while the receiver exists.
+    pub fn hold_replies(&self, path: &str) -> Receiver<Hold> {
+        let (sender, receiver) = channel();
+        let state = self.state.clone();
+        self.origin.decides(path, move |asked| {
+            let (reply, hold) = state.lock().unwrap().at_origin(asked).held();
+            drop(sender.send(hold));
+            reply
+        });
+        receiver
+    }
+
     /// Publishes a release as soon as the origin has answered the next request for this path.
     pub fn publish_after(&self, path: &str, body: &[u8]) {
         let kind = self.kind;
@@ -247,7 +260,7 @@ impl State {
                 let tag = format!("\"{}\"", &sha256(&body)[..16]);
                 fields.push(format!("etag: {tag}"));
                 let is_known = asked.field("if-none-match") == Some(&tag);
-                let reply = if is_known { Reply::status(304) } else { Reply::ok(body) };
+                let reply = if is_known { Reply::status(304) } else { encoded(asked, &body) };
                 fields.into_iter().fold(reply, Reply::with)
             }
             Some(Item::File(release, mut fields)) => {
