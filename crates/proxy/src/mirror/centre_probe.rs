@@ -5,13 +5,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use http::header::{AUTHORIZATION, HOST, USER_AGENT, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
-use straightway_caching::CACHE_STATUS;
 
-use super::fields::is_outage;
+use super::fields::{has_passed_node, is_outage};
 use super::service::MirrorService;
-use crate::cache::response::CACHE_NAME;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::route::{CENTRE_PROBE_PATH, CentreUrls, MIRROR_URL_HEADER, Route};
@@ -82,12 +81,31 @@ pub(super) async fn is_origin_centre(
     false
 }
 
+/// Runs [`probe_and_record`], or waits for the result of an equal probe that is running.
+async fn probe(
+    mirrors: &MirrorService,
+    client: &OriginClient,
+    route: &Route,
+    credentials: Option<&HeaderValue>,
+    is_serving: bool,
+) -> bool {
+    let attempt = async {
+        // Another probe may have ended since the caller's check.
+        if !route.needs_centre_probe() {
+            return (route.has_centre(), Duration::ZERO);
+        }
+        (probe_and_record(mirrors, client, route, credentials, is_serving).await, Duration::ZERO)
+    };
+    let key = ("centre", route.table_id, route.id(), credentials, is_serving);
+    mirrors.prefetches.run_once(key, attempt.boxed()).await
+}
+
 /// Probes whether the origin is a centre (an upstream Straightway mirror), and records a conclusive result. Returns whether to treat the
 /// origin as a centre for this request.
 ///
 /// `is_serving` is true if the origin has just sent content. Only then does a 4xx reply to the probe prove that the origin is no longer a
 /// centre. Otherwise the 4xx may come from a reverse proxy whose backend is down.
-async fn probe(
+async fn probe_and_record(
     mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
@@ -154,12 +172,6 @@ fn parse_centre(head: &Response<()>) -> Option<CentreUrls> {
     let origin: Uri = probe_url.to_string().strip_suffix(CENTRE_PROBE_PATH)?.parse().ok()?;
     let is_folder = public_url.scheme().is_some() && public_url.path().ends_with('/');
     is_folder.then_some(CentreUrls { origin, public_url })
-}
-
-/// Whether `Cache-Status` shows that a Straightway node has sent or forwarded the response.
-pub(super) fn has_passed_node(headers: &HeaderMap) -> bool {
-    let mut lines = headers.get_all(CACHE_STATUS).iter();
-    lines.any(|line| line.to_str().is_ok_and(|text| text.contains(CACHE_NAME)))
 }
 
 fn wants_node_token(headers: &HeaderMap) -> bool {

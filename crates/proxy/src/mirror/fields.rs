@@ -6,10 +6,11 @@ use http::header::{
     WARNING,
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
-use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
+use straightway_caching::{CACHE_STATUS, Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Digest, FreshnessClass, Preset, Resource, StorageForm};
 
 use super::keys::select_headers;
+use crate::cache::response::CACHE_NAME;
 use crate::request::looks_signed;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header, set_header};
 use crate::route::{LocatedResource, Route};
@@ -88,7 +89,7 @@ pub(super) fn headers_to_store(
         });
     }
     let policy = &route.settings.policy;
-    let (lifetime, age) = lifetime(policy, mirror_request, followed).unzip();
+    let (lifetime, age) = lifetime(route, mirror_request, followed).unzip();
     headers.extend(age.flatten().map(|age| (AGE, age.into())));
     set_lifetime(&mut headers, policy, status, lifetime);
     headers
@@ -131,10 +132,11 @@ pub(super) fn set_lifetime(
 /// Returns `(freshness lifetime, age)` for an upstream response, or `None` if it must not be stored. The age comes from the `Age` header,
 /// and is the number of seconds of the lifetime that have already passed.
 fn lifetime(
-    policy: &Policy,
+    route: &Route,
     mirror_request: &MirrorRequest,
     followed: &FollowedResponse,
 ) -> Option<(Duration, Option<u64>)> {
+    let policy = &route.settings.policy;
     let response = &followed.response;
     let is_body = matches!(mirror_request.step, MirrorStep::Body(_));
     let status = response.status();
@@ -149,7 +151,12 @@ fn lifetime(
         let directives = ResponseDirectives::of(first_headers, &[]);
         let origin_lifetime =
             directives.s_maxage.or(directives.max_age).filter(|lifetime| !lifetime.is_zero())?;
-        Some((origin_lifetime, parse_header(first_headers, &AGE)))
+        let age = parse_header(first_headers, &AGE);
+        // A CDN that purges on changes serves current documents beyond their lifetime. A node does so only with outdated ones.
+        let applies = age.is_none_or(|age| age < origin_lifetime.as_secs())
+            || has_passed_node(first_headers)
+            || route.has_centre();
+        applies.then_some((origin_lifetime, age))
     };
     let ttl = match (status.as_u16(), resource.class) {
         (200 | 206 | 304, _) if is_body => Some(IMMUTABLE_LIFETIME),
@@ -241,6 +248,12 @@ pub(super) fn witness(headers: &HeaderMap) -> HeaderValue {
 /// Whether the body has several ranges, so that its `Content-Type` holds their boundary.
 pub(super) fn is_multipart(status: StatusCode, headers: &HeaderMap) -> bool {
     status == StatusCode::PARTIAL_CONTENT && !headers.contains_key(CONTENT_RANGE)
+}
+
+/// Whether `Cache-Status` shows that a Straightway node has sent or forwarded the response.
+pub(super) fn has_passed_node(headers: &HeaderMap) -> bool {
+    let mut lines = headers.get_all(CACHE_STATUS).iter();
+    lines.any(|line| line.to_str().is_ok_and(|text| text.contains(CACHE_NAME)))
 }
 
 /// Whether a status says that the service fails or throttles.

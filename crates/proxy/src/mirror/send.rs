@@ -5,7 +5,8 @@ use http::header::{CONTENT_LENGTH, HOST, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use straightway_mirrors::Preset;
 
-use super::centre_probe::{has_passed_node, is_origin_centre, send_and_detect_centre};
+use super::centre_probe::{is_origin_centre, send_and_detect_centre};
+use super::fields::has_passed_node;
 use super::lfs_links::LinkScope;
 use super::member_links::ask_for_link;
 use super::reader::MirrorReader;

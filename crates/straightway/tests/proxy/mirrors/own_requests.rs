@@ -172,7 +172,7 @@ fn rate_limits_and_warnings_reach_the_client() {
 #[test]
 fn the_age_at_the_origin_counts_against_its_lifetime_and_not_against_ttl() {
     let origin = Origin::start();
-    let aged = |text| Reply::ok(text).with("age: 600");
+    let aged = |text| Reply::ok(text).with("age: 599");
     origin.answers("/stated", ["1", "2"].map(|text| aged(text).with("cache-control: max-age=600")));
     origin.answers("/unstated", [aged("1")]);
     let mirror = mirror_of(&["npm"], &origin, "ttl = '5m'");
