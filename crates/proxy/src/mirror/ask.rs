@@ -1,6 +1,8 @@
 //! Sends the cache's requests to a mirrored service, and normalizes the responses so that ordinary HTTP caching rules apply.
 mod digest;
+mod early;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,7 +17,7 @@ use http_body::Body as _;
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
-use super::early_bodies::EarlyBody;
+use self::early::EarlyDownload;
 use super::index::{self, IndexReadError};
 use super::permit::HubAccess;
 use super::reader::MirrorReader;
@@ -269,22 +271,28 @@ impl<'a> MirrorFetch<'a> {
         let mut call = ServiceCall::new(self.mirrors, self.request, self.mirror_request);
         call.revalidates_name = matches!(step, MirrorStep::Name) && request_etag.is_some();
         let destination = self.destination().await?;
-        let followed = self.probe_or_download(&call, &destination, &method, &request_headers).await;
-        let mut followed = followed.map_err(IndexReadError::Error)?;
-        if let Some(retry_destination) =
-            self.prepare_retry(followed.response.status(), destination, &mut request_headers)
-            && let Ok(retry_response) = Box::pin(self.probe_or_download(
+        let mut early_download = self.claim_download().await;
+        let mut lookup = self.index_entry().boxed();
+        let needs_lookup = method == Method::GET && self.expects_digest_in_index(&request_headers);
+        let followed = {
+            let mut exchange = pin!(self.send_with_retry(
                 &call,
-                &retry_destination,
+                destination,
                 &method,
-                &request_headers,
-            ))
-            .await
-            && (StatusClass::from_status(retry_response.response.status()) == StatusClass::Found
-                || fields::is_outage(followed.response.status()))
-        {
-            followed = retry_response;
-        }
+                request_headers,
+                &mut early_download
+            ));
+            // The lookup runs beside the request, but only a response that needs the digest waits for it.
+            tokio::select! {
+                biased;
+                result = &mut exchange => result,
+                entry = &mut lookup, if needs_lookup => {
+                    lookup = std::future::ready(entry).boxed();
+                    exchange.await
+                }
+            }
+        };
+        let followed = followed.map_err(IndexReadError::Error)?;
         let mut stored_headers = fields::headers_to_store(
             &self.request.route,
             self.preset,
@@ -293,9 +301,12 @@ impl<'a> MirrorFetch<'a> {
         );
         let is_file = !matches!(resource.form, StorageForm::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
-            self.examine_file(&followed, &mut stored_headers).await?;
+            self.examine_file(&followed, lookup, &mut stored_headers).await?;
         }
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
+            if let Some(early_download) = early_download {
+                self.hand_over(early_download, &stored_headers);
+            }
             self.remember_link(&followed, &stored_headers, call.revalidates_name);
             self.fetch_moved_tag(&stored_headers, request_etag.as_ref()).await?;
             if request_etag.is_some() {
@@ -354,61 +365,64 @@ impl<'a> MirrorFetch<'a> {
         Ok(RequestDestination::for_resource(located))
     }
 
+    async fn send_with_retry(
+        &self,
+        call: &ServiceCall<'_>,
+        destination: RequestDestination,
+        method: &Method,
+        mut request_headers: HeaderMap,
+        early_download: &mut Option<EarlyDownload>,
+    ) -> Result<FollowedResponse, OriginError> {
+        let followed = self
+            .probe_or_download(call, &destination, method, &request_headers, early_download)
+            .await?;
+        let status = followed.response.status();
+        if let Some(destination) = self.prepare_retry(status, destination, &mut request_headers)
+            && let Ok(retried) = Box::pin(self.probe_or_download(
+                call,
+                &destination,
+                method,
+                &request_headers,
+                early_download,
+            ))
+            .await
+            && (StatusClass::from_status(retried.response.status()) == StatusClass::Found
+                || fields::is_outage(status))
+        {
+            return Ok(retried);
+        }
+        Ok(followed)
+    }
+
     async fn probe_or_download(
         &self,
         call: &ServiceCall<'_>,
         destination: &RequestDestination,
         method: &Method,
         request_headers: &HeaderMap,
+        early_download: &mut Option<EarlyDownload>,
     ) -> Result<FollowedResponse, OriginError> {
-        let early_bodies = &self.mirrors.early_bodies;
-        if matches!(self.mirror_request.step, MirrorStep::Name) {
-            if let Some(key) =
-                keys::blob_key(self.mirror_request, self.mirror_request.resource().digest.as_ref())
-                && let Some(mut body) = early_bodies.claim(&key)
-            {
-                return Box::pin(self.probe_by_download(
-                    call,
-                    destination,
-                    request_headers,
-                    &mut body,
-                ))
-                .await;
-            }
-        } else if method == Method::GET {
-            return match early_bodies.take(self.request.key(), request_headers).await {
-                Some(followed) => Ok(followed),
-                None => self.download_by_digest(call, destination, request_headers).await,
-            };
+        if let Some(early_download) = early_download {
+            return Box::pin(self.probe_by_download(
+                call,
+                destination,
+                request_headers,
+                early_download,
+            ))
+            .await;
         }
-        call.probe(destination, request_headers.clone()).await
-    }
-
-    /// Fetches a name entry's headers with a `GET`, and leaves the open response in `body`.
-    async fn probe_by_download(
-        &self,
-        call: &ServiceCall<'_>,
-        destination: &RequestDestination,
-        request_headers: &HeaderMap,
-        body: &mut EarlyBody,
-    ) -> Result<FollowedResponse, OriginError> {
-        let download = call.exchange(destination, &Method::GET, request_headers.clone()).await?;
-        match download.response.status().as_u16() {
-            200 => {}
-            // The storage may demand ranges for a large file.
-            ..=400 | 413 => return call.probe(destination, request_headers.clone()).await,
-            _ => return Ok(download),
+        if matches!(self.mirror_request.step, MirrorStep::Name) || method != Method::GET {
+            return call.probe(destination, request_headers.clone()).await;
         }
-        let mut head = download.to_head();
-        // A registry may say more about a layer than its storage does.
-        if !self.identifies_body(&head) || !head.response.headers().contains_key(CONTENT_LENGTH) {
-            head = call.probe(destination, request_headers.clone()).await?;
+        match self
+            .mirrors
+            .early_bodies
+            .take(self.mirror_request, self.request.key(), request_headers)
+            .await
+        {
+            Some(followed) => Ok(followed),
+            None => self.download_by_digest(call, destination, request_headers).await,
         }
-        // Other logins may take the response, so it must be one that this login could have shared with them.
-        if self.identifies_body(&head) {
-            *body = EarlyBody::Open(Box::new(download));
-        }
-        Ok(head)
     }
 
     /// Lets the download of a blob use the link to which the request for its name entry was redirected.

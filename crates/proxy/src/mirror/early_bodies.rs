@@ -1,17 +1,20 @@
-//! [`EarlyBodies`]: lets one `GET` both resolve a cold layer and bring its bytes.
+//! [`EarlyBodies`]: lets one `GET` both resolve a cold layer, or a cold package of a login, and bring its bytes.
 //!
-//! A layer's path has its digest, so the node knows beforehand that it lacks the body. The response's head becomes the name entry, and the
-//! open response waits here for the request of the body. It is closed when its last client has gone.
+//! The response's head becomes the name entry, and the open response waits here for the request of the body. It is closed when its last
+//! client has gone.
 use std::sync::{Arc, Weak};
 
 use http::HeaderMap;
 use http::StatusCode;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use straightway_mirrors::StorageForm;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
+use super::keys::blob_key;
 use crate::bounded_table::BoundedTable;
 use crate::ranges::content_range;
-use crate::request::mirrored::parse_header;
+use crate::request::CONDITIONAL_HEADERS;
+use crate::request::mirrored::{MirrorRequest, parse_header};
 use crate::upstream::FollowedResponse;
 
 const MAX_BODIES: usize = 1024;
@@ -23,12 +26,13 @@ pub(super) const WHOLE_RANGE: &str = "bytes=0-";
 pub(super) enum EarlyBody {
     #[default]
     Wanted,
-    Open(Box<FollowedResponse>),
+    /// Only the request for the entry with `cache_key` may take the response.
+    Open { cache_key: String, response: Box<FollowedResponse> },
     /// The cache has begun to fetch the body.
     Taken,
 }
 
-/// The missing bodies that clients are about to request, by their cache keys.
+/// The bodies that clients are about to request, by their [`early_key`].
 #[derive(Debug, Default)]
 pub(super) struct EarlyBodies(BoundedTable<Weak<Mutex<EarlyBody>>, MAX_BODIES>);
 
@@ -39,20 +43,30 @@ impl EarlyBodies {
     }
 
     /// Reserves the right to fetch an announced body. Returns `None` if another request fetches it.
-    pub(super) fn claim(&self, key: &str) -> Option<OwnedMutexGuard<EarlyBody>> {
-        let body = self.0.get(key)?.0.upgrade()?.try_lock_owned().ok()?;
+    pub(super) fn claim(&self, name_request: &MirrorRequest) -> Option<OwnedMutexGuard<EarlyBody>> {
+        let body = self.0.get(early_key(name_request)?)?.0.upgrade()?.try_lock_owned().ok()?;
         matches!(*body, EarlyBody::Wanted).then_some(body)
     }
 
-    /// Takes the open response of a body, if it answers a request with `request_headers`.
+    /// Takes the open response of a body, if it answers a request for the cache key `key` with `request_headers`.
     pub(super) async fn take(
         &self,
+        body_request: &MirrorRequest,
         key: &str,
         request_headers: &HeaderMap,
     ) -> Option<FollowedResponse> {
-        let body = self.0.get(key)?.0.upgrade()?;
-        let state = std::mem::replace(&mut *body.lock().await, EarlyBody::Taken);
-        let EarlyBody::Open(mut followed) = state else { return None };
+        let body = self.0.get(early_key(body_request)?)?.0.upgrade()?;
+        let mut state = body.lock().await;
+        if matches!(&*state, EarlyBody::Open { cache_key, .. } if cache_key != key)
+            || CONDITIONAL_HEADERS.iter().any(|name| request_headers.contains_key(name))
+        {
+            return None;
+        }
+        let EarlyBody::Open { response: mut followed, .. } =
+            std::mem::replace(&mut *state, EarlyBody::Taken)
+        else {
+            return None;
+        };
         let Some(range) = request_headers.get(RANGE) else { return Some(*followed) };
         let response = &mut followed.response;
         if response.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")
@@ -62,5 +76,14 @@ impl EarlyBodies {
             response.headers_mut().insert(CONTENT_RANGE, content_range(&(0..len), len));
         }
         (range == WHOLE_RANGE).then_some(*followed)
+    }
+}
+
+/// Identifies a body before its name entry exists: a layer by its cache key, and a package by its URL. An anonymous client needs no name
+/// entry for a package.
+pub(super) fn early_key(request: &MirrorRequest) -> Option<String> {
+    match request.form() {
+        StorageForm::File => request.credentials.as_ref().map(|_| request.key().to_owned()),
+        _ => blob_key(request, request.step.digest().or(request.resource().digest.as_ref())),
     }
 }

@@ -303,7 +303,7 @@ impl<'a> MirrorHandler<'a> {
 
     /// Finds the name entry, which says what the URL means and that the client may read it, and then the body.
     async fn resolve_and_send(&self) -> MirrorResult {
-        let _early_body = self.missing_layer().map(|key| self.mirrors.early_bodies.announce(&key));
+        let _early_body = self.missing_body().map(|key| self.mirrors.early_bodies.announce(&key));
         let (step, first_response) = self.resolve().await?;
         let mut response = match step {
             MirrorStep::Name => self.send_body(first_response).await?,
@@ -372,8 +372,9 @@ impl<'a> MirrorHandler<'a> {
         {
             return Ok((anonymous_request.step.clone(), response));
         }
-        if matches!(first_step, MirrorStep::Whole)
-            && matches!(self.mirror_request.form(), StorageForm::File)
+        let has_login = self.mirror_request.credentials.is_some();
+        if matches!(self.mirror_request.form(), StorageForm::File)
+            && (matches!(first_step, MirrorStep::Whole) || has_login && self.prefers_anonymous())
             && let Some(name_response) = Box::pin(self.public_name())
                 .await
                 .ok_or_log("a public name entry cannot be revalidated")

@@ -1,17 +1,45 @@
 //! Decides which digest a service's response promises, and whether it proves that the client may read a shared body.
+use futures_util::future::BoxFuture;
 use http::header::ETAG;
 use http::{HeaderMap, StatusCode};
-use straightway_mirrors::{Digest, StorageForm};
+use straightway_mirrors::{Digest, FreshnessClass, IndexEntry, StorageForm};
 
 use super::MirrorFetch;
 use crate::mirror::fields;
 use crate::mirror::index::IndexReadError;
+use crate::request::CONDITIONAL_HEADERS;
 use crate::request::mirrored::{
     DIGEST_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER, parse_header, set_header,
 };
+use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FollowedResponse, StatusClass};
 
+/// The search for a file in its index, which may have begun or ended while the file was requested.
+type PendingLookup<'a> = BoxFuture<'a, Result<&'a IndexEntry, IndexReadError>>;
+
 impl MirrorFetch<'_> {
+    /// Whether the response will probably need the index's digest, so that both should be requested at once. The index of a mutable file
+    /// is read afterwards, because it must not be older than the file.
+    pub(super) fn expects_digest_in_index(&self, request_headers: &HeaderMap) -> bool {
+        let MirrorRequest { located, step, .. } = self.mirror_request;
+        located.resource.form == StorageForm::File
+            && located.resource.class == FreshnessClass::Immutable
+            && located.resource.digest.is_none()
+            && !matches!(step, MirrorStep::Body(_))
+            && !self.only_answers_head()
+            && !CONDITIONAL_HEADERS.iter().any(|name| request_headers.contains_key(name))
+            && !self.mirrors.hints.has(&located.root, UrlHint::StatesDigests)
+    }
+
+    /// Whether this is the anonymous name entry of a plain file, which needs no digest. The exception is an entry that the node requests
+    /// itself, with `no-cache`.
+    fn only_answers_head(&self) -> bool {
+        matches!(self.mirror_request.step, MirrorStep::Name)
+            && self.mirror_request.form() == StorageForm::File
+            && self.mirror_request.credentials.is_none()
+            && !self.request.directives().no_cache
+    }
+
     /// Whether a response for a path with a digest makes a name entry that points to the shared body.
     pub(super) fn identifies_body(&self, followed: &FollowedResponse) -> bool {
         let located = &self.mirror_request.located;
@@ -29,13 +57,17 @@ impl MirrorFetch<'_> {
     pub(super) async fn examine_file(
         &self,
         followed: &FollowedResponse,
+        lookup: PendingLookup<'_>,
         stored_headers: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
-        let MirrorRequest { located, step, credentials, .. } = self.mirror_request;
+        let MirrorRequest { located, step, .. } = self.mirror_request;
         let origin_digest = followed
             .first_server_headers()
             .find_map(|headers| self.preset.promised_digest(headers));
         let relayed_digest = fields::relayed_digest(self.preset, followed);
+        if located.resource.form == StorageForm::File && origin_digest.is_some() {
+            self.mirrors.hints.insert(&located.root, UrlHint::StatesDigests);
+        }
         // For a Git LFS object, the stated digest only repeats the digest in the client's path, so it does not prove that the response is
         // the file.
         let is_lfs_object = self.request.route.lfs_object(&located.place.path).is_some();
@@ -44,15 +76,15 @@ impl MirrorFetch<'_> {
         match step {
             // Remove the `ETag`, so that the web page does not point to a shared body. The client's response is then fetched separately.
             MirrorStep::Name if is_web_page => drop(stored_headers.remove(ETAG)),
-            // Skip the digest, because the anonymous name entry of a plain file is only used to answer `HEAD`. The exception is an entry
-            // that the node requested itself, with `no-cache`.
-            MirrorStep::Name
-                if located.resource.form == StorageForm::File
-                    && credentials.is_none()
-                    && !self.request.directives().no_cache => {}
+            _ if self.only_answers_head() => {}
             _ => {
-                self.add_expected_digest(followed, (origin_digest, relayed_digest), stored_headers)
-                    .await?;
+                self.add_expected_digest(
+                    followed,
+                    (origin_digest, relayed_digest),
+                    lookup,
+                    stored_headers,
+                )
+                .await?;
             }
         }
         // The response may be the real file with a wrong `Content-Type`. Make the digest check mandatory, so that a web page is rejected
@@ -79,6 +111,7 @@ impl MirrorFetch<'_> {
         &self,
         followed: &FollowedResponse,
         (origin_digest, relayed_digest): (Option<Digest>, Option<Digest>),
+        lookup: PendingLookup<'_>,
         stored_headers: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
         let response_headers = followed.response.headers();
@@ -106,7 +139,7 @@ impl MirrorFetch<'_> {
         }
         let digest = match promised_digest {
             Some(digest) => Some(digest),
-            None => match self.index_entry().await {
+            None => match lookup.await {
                 Ok(entry) => entry.digest.clone(),
                 // The client may not read the index, so there is no digest to check the file against.
                 Err(IndexReadError::Status(status))

@@ -6,7 +6,6 @@ use futures_util::StreamExt as _;
 use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use sha2::{Digest as _, Sha256};
-use straightway_arrival::BackgroundHasher;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{FreshnessClass, HubRequest, StorageForm};
 
@@ -14,7 +13,7 @@ use super::{MAX_PREFETCH_BYTES, PrefetchJob, path_of, store_name};
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::permit::HubAccess;
-use crate::mirror::reader::{NodePath, ReadFailure};
+use crate::mirror::reader::{NodePath, ReadFailure, read_body};
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
@@ -111,11 +110,13 @@ impl PrefetchJob {
         if matches!(step, MirrorStep::Name) || !is_equivalent && !may_be_login_page {
             return is_equivalent;
         }
-        let body_digest =
-            digest_of(response).await.ok_or_log("an anonymous response cannot be read");
         if !may_be_login_page {
-            return body_digest.is_some();
+            return await_body(response)
+                .await
+                .ok_or_log("an anonymous response cannot be read")
+                .is_some();
         }
+        let body_digest = digest_of(response).await.ok_or_log("an anonymous page cannot be read");
         // Compare the page with the authenticated copy, because only the content distinguishes an index from a login page. A stored login
         // page would be served to other users in place of their index during an outage.
         let is_index = match self.reader().get_stored(path, MirrorStep::Whole).await {
@@ -144,9 +145,18 @@ impl PrefetchJob {
     }
 }
 
-/// Reads the response body and returns its SHA-256. Fails if the body exceeds `MAX_PREFETCH_BYTES`.
+/// Returns the SHA-256 of a page's text. Equal texts may be stored as different compressed bytes.
 async fn digest_of(response: ProxyResponse) -> Result<[u8; 32], ReadFailure> {
-    let mut hasher = BackgroundHasher::new(Sha256::new(), |sha, bytes| sha.update(bytes));
+    let mut hasher = Sha256::new();
+    read_body(response, MAX_PREFETCH_BYTES, |bytes| hasher.update(bytes)).await?;
+    Ok(hasher.finalize().into())
+}
+
+/// Waits for the end of a body, without decoding it. Fails if it exceeds `MAX_PREFETCH_BYTES`.
+async fn await_body(response: ProxyResponse) -> Result<(), ReadFailure> {
+    if response.result.served == ProxyCacheOutcome::Revalidated {
+        return Ok(());
+    }
     let mut body = response.body.into_delivery();
     let mut remaining = MAX_PREFETCH_BYTES;
     if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(remaining) {
@@ -156,7 +166,6 @@ async fn digest_of(response: ProxyResponse) -> Result<[u8; 32], ReadFailure> {
         && let Some(bytes) = body.next().await.transpose()?
     {
         remaining = remaining.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
-        hasher.update(bytes).await.map_err(ReadFailure::Hashing)?;
     }
-    Ok(hasher.finish().await.map_err(ReadFailure::Hashing)?.finalize().into())
+    Ok(())
 }

@@ -9,9 +9,8 @@ use straightway_mirrors::StorageForm;
 use super::response::{as_client, grants_access, join_name_and_body};
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
-use crate::mirror::early_bodies::WHOLE_RANGE;
+use crate::mirror::early_bodies::{WHOLE_RANGE, early_key};
 use crate::mirror::hot::ResponseDependencies;
-use crate::mirror::keys::blob_key;
 use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -77,10 +76,9 @@ impl MirrorHandler<'_> {
         }
     }
 
-    /// Returns the cache key of the body, if the path alone shows that this node will have to fetch all of it. A member cannot know that.
-    pub(super) fn missing_layer(&self) -> Option<String> {
+    /// Returns the body's [`early_key`], if this node may have to fetch all of it. A member cannot know that.
+    pub(super) fn missing_body(&self) -> Option<String> {
         let client = self.client_request;
-        let digest = self.mirror_request.resource().digest.as_ref()?;
         let wants_all = client.method == Method::GET
             && client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
             && !client.headers.contains_key(IF_NONE_MATCH);
@@ -91,7 +89,7 @@ impl MirrorHandler<'_> {
         {
             return None;
         }
-        blob_key(&self.mirror_request, Some(digest)).filter(|key| {
+        early_key(&self.mirror_request).filter(|key| {
             !self.mirrors.in_flight.contains(key) && !self.mirrors.store.may_contain(key)
         })
     }

@@ -25,7 +25,7 @@ impl MirrorHandler<'_> {
     /// is only created from the service's response to an anonymous request. Returns `None` if the shared body is not cached.
     pub(super) async fn public_name(&self) -> Result<Option<ProxyResponse>, ProxyError> {
         let Some(stored_entry) =
-            self.reader().get_stored(&self.node_path(), MirrorStep::Name).await
+            self.reader().anonymous().get_stored(&self.node_path(), MirrorStep::Name).await
         else {
             return Ok(None);
         };
@@ -42,7 +42,11 @@ impl MirrorHandler<'_> {
         if lacks_digest || !self.has_body(&stored_entry.head).await || self.has_whole().await {
             return Ok(None);
         }
-        let name_request = MirrorRequest { step: MirrorStep::Name, ..self.mirror_request.clone() };
+        let name_request = MirrorRequest {
+            step: MirrorStep::Name,
+            credentials: None,
+            ..self.mirror_request.clone()
+        };
         if let Some(fresh_entry) = self
             .find_stored(name_request, false)
             .await
@@ -51,6 +55,10 @@ impl MirrorHandler<'_> {
             && fresh_entry.head.headers().get(ETAG) == stored_entry.head.headers().get(ETAG)
         {
             return Ok(Some(fresh_entry));
+        }
+        // The file may no longer be public, so a login asks for its own entry.
+        if self.mirror_request.credentials.is_some() {
+            return Ok(None);
         }
         let revalidated_entry =
             self.read_entry(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
@@ -62,7 +70,7 @@ impl MirrorHandler<'_> {
     async fn has_whole(&self) -> bool {
         let located =
             Arc::new(LocatedResource { listing: None, ..(*self.mirror_request.located).clone() });
-        let reader = self.reader();
+        let reader = self.reader().anonymous();
         let path = NodePath { located, ..self.node_path() };
         let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
         reader.get_stored_for(request).await.is_some()
@@ -76,7 +84,7 @@ impl MirrorHandler<'_> {
         else {
             return false;
         };
-        let reader = self.reader();
+        let reader = self.reader().anonymous();
         let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
         let len = parse_header::<u64>(name_entry.headers(), &LENGTH_HEADER);

@@ -25,6 +25,10 @@ pub(crate) enum UrlHint {
     NoConditionalRequests,
     /// The origin rejects `HEAD` requests but accepts `GET`.
     NoHead,
+    /// The service with this root URL sends digests with its files, so its index is not asked for them in advance.
+    StatesDigests,
+    /// A mirror has begun to download the file for a login. Its entries may not be stored yet.
+    Downloaded,
 }
 
 impl UrlHint {

@@ -27,6 +27,7 @@ mod names;
 mod node;
 mod outages;
 mod own_requests;
+mod package_costs;
 mod pages;
 mod presets;
 mod private;
