@@ -1,5 +1,5 @@
 //! A hub and a registry with the habits of the public ones: a quota, signed links that expire and may hold for one range, lists in pages,
-//! and gates that leave the README and a masked list open.
+//! names in any case, and gates that leave the README and a masked list open.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use sha1::{Digest as _, Sha1};
 
+use super::documents::encoded;
 use super::kinds::sha256;
+use super::quota::Quota;
 use super::{Asked, Origin, Reply};
 
-/// The requests for files that one login may make.
-const QUOTA: usize = 3000;
 const PAGE_ENTRIES: usize = 1000;
 
 pub struct PublicHub {
@@ -29,7 +29,6 @@ pub struct State {
     /// The valid links, each with its file and the only range that it takes.
     pub links: HashMap<String, (Bytes, Option<String>)>,
     layers: HashMap<String, Bytes>,
-    used_quota: HashMap<String, usize>,
     signatures: usize,
     storage_url: String,
 }
@@ -62,7 +61,9 @@ impl PublicHub {
     pub fn start() -> Self {
         let state = Arc::new(Mutex::new(State::default()));
         let shared = state.clone();
-        let origin = Origin::answering(move |asked| shared.lock().at_origin(asked));
+        let quota = Quota::default();
+        let origin =
+            Origin::answering(move |asked| quota.charge(asked, || shared.lock().at_origin(asked)));
         let shared = state.clone();
         let storage = Origin::answering(move |asked| shared.lock().at_storage(asked));
         state.lock().storage_url = storage.url();
@@ -165,7 +166,7 @@ impl Repository {
                     }
                     entry
                 });
-                let page = Reply::ok(entries.collect::<Value>().to_string());
+                let page = encoded(asked, entries.collect::<Value>().to_string().as_bytes());
                 let next = start + PAGE_ENTRIES;
                 if next < files.len() {
                     page.with(format!("link: <{first_page}&cursor={next}>; rel=\"next\""))
@@ -190,28 +191,20 @@ impl State {
         let token = asked.field("authorization").unwrap_or_default().trim_start_matches("Bearer ");
         match path.split('/').skip(1).collect::<Vec<_>>()[..] {
             ["api", "models", "org", name, ref rest @ ..] => {
-                self.repositories[name].at_api(asked, token, rest)
+                self.repositories[&name.to_ascii_lowercase()].at_api(asked, token, rest)
             }
             ["api", "resolve-cache", name, commit, file] => {
                 self.file(asked, token, [name, commit, file])
             }
             ["org", name, "resolve", revision, file] => {
-                let used = self.used_quota.entry(token.to_owned()).or_default();
-                *used += 1;
-                let left = QUOTA.checked_sub(*used);
-                let reply = if left.is_some() {
-                    self.file(asked, token, [name, revision, file])
-                } else {
-                    Reply::status(429)
-                };
-                reply.with(format!("ratelimit: \"resolvers\";r={};t=300", left.unwrap_or(0)))
+                self.file(asked, token, [name, revision, file])
             }
             _ => Reply::status(404),
         }
     }
 
     fn file(&mut self, asked: &Asked, token: &str, [name, revision, file]: [&str; 3]) -> Reply {
-        let repository = &self.repositories[name];
+        let repository = &self.repositories[&name.to_ascii_lowercase()];
         if !repository.lets_read(token, file) {
             return if repository.is_hidden { error(404, "RepoNotFound") } else { refusal(token) };
         }

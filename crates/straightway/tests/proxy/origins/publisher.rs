@@ -7,6 +7,7 @@ use straightway_mirrors::{Algorithm, Digest};
 
 use super::documents::{abbreviated, encoded};
 use super::kinds::sha256;
+use super::quota::Quota;
 use super::{Asked, Origin, Reply};
 
 /// The hub stores longer files with Git LFS.
@@ -35,7 +36,10 @@ impl Publisher {
                 .unwrap_or_else(|| lines.iter().cloned().fold(encoded(asked, body), Reply::with)),
             None => Reply::status(404),
         };
-        self.origin.otherwise(move |asked| script(asked).unwrap_or_else(|| published(asked)));
+        let quota = Quota::default();
+        self.origin.otherwise(move |asked| {
+            script(asked).unwrap_or_else(|| quota.charge(asked, || published(asked)))
+        });
     }
 
     /// The tables for its two mirrors.
@@ -74,6 +78,7 @@ impl Publisher {
         for revision in ["main", &commit] {
             self.add(format!("{api}/revision/{revision}"), description(name, &commit), []);
         }
+        self.add(format!("{api}/auth-check"), "OK", []);
         let first = format!("{api}/tree/{commit}?recursive=true&expand=false");
         let target =
             |page| if page == 0 { first.clone() } else { format!("{first}&cursor={page}") };

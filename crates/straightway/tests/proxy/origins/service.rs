@@ -8,6 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use super::documents::encoded;
 use super::kinds::{Item, Kind, Release, sha256};
+use super::quota::Quota;
 use super::{Asked, Hold, Origin, Reply};
 
 /// Values of `Authorization`.
@@ -75,7 +76,10 @@ impl Service {
             ..State::default()
         }));
         let shared = state.clone();
-        origin.otherwise(move |asked| shared.lock().unwrap().at_origin(asked));
+        let quota = Quota::default();
+        origin.otherwise(move |asked| {
+            quota.charge(asked, || shared.lock().unwrap().at_origin(asked))
+        });
         let shared = state.clone();
         files.otherwise(move |asked| shared.lock().unwrap().at_files(asked));
         let service = Self { kind, origin, files, state };

@@ -112,7 +112,8 @@ fn in_an_outage_auth_check_succeeds_only_for_a_reader_of_the_files() {
     let hub = Publisher::start();
     hub.push_model("org/gated", &[("file", b"1")]);
     hub.intercept(|asked| {
-        let is_refused = asked.target.contains("/resolve/")
+        let is_refused = (asked.target.contains("/resolve/")
+            || asked.target.ends_with("/auth-check"))
             && asked.field("authorization") != Some("Bearer hf_reader");
         is_refused.then(|| Reply::status(401).with("x-error-code: GatedRepo"))
     });
