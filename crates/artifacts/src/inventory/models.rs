@@ -114,13 +114,19 @@ pub(super) async fn list_versions(
         artifact.keys.extend(needed_keys.map(|key| key.key.clone()));
         versions.push(artifact);
     }
+    let versions = drop_leftovers(repository, &keys, versions);
     let branch_commits = keys.pointers.into_iter().map(|(pointer, (_, commit))| (pointer, commit));
-    (drop_leftovers(repository, versions), branch_commits.collect(), keys.sightings)
+    (versions, branch_commits.collect(), keys.sightings)
 }
 
-/// Drops removed commits that still appear in `versions` because other versions share their cache keys. A commit counts as removed if all
-/// its keys are shared, and it has no file list, branch, tag or eviction protection.
-fn drop_leftovers(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
+/// Drops removed commits that still appear in `versions` because `rm` has spared the files that other versions share. A commit counts as
+/// removed if it has no file list, branch, tag or eviction protection, and either all its keys are shared, or it has only shared files
+/// under the URLs of a branch that has moved on.
+fn drop_leftovers(
+    repository: &StoredRepository,
+    keys: &ModelKeys<'_>,
+    versions: Vec<Artifact>,
+) -> Vec<Artifact> {
     let is_kept = |artifact: &Artifact| {
         repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
     };
@@ -128,13 +134,43 @@ fn drop_leftovers(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec
         versions.into_iter().partition(|artifact| {
             artifact.is_listed || !artifact.pointers.is_empty() || is_kept(artifact)
         });
-    if !candidates.is_empty() {
-        let needed_keys: HashSet<_> =
-            retained_versions.iter().flat_map(|artifact| &artifact.keys).collect();
-        candidates.retain(|artifact| !artifact.keys.iter().all(|key| needed_keys.contains(key)));
+    if candidates.is_empty() {
+        return retained_versions;
     }
-    retained_versions.extend(candidates);
+    let needed_keys: HashSet<_> =
+        retained_versions.iter().flat_map(|artifact| &artifact.keys).collect();
+    candidates.retain(|artifact| !artifact.keys.iter().all(|key| needed_keys.contains(key)));
+    // A version may get its own copy of a spared file later. It still takes the spared keys, so that they are removed with it.
+    let is_shared =
+        |file: &ArtifactFile| retained_versions.iter().any(|version| has_file(version, file));
+    let requested: HashSet<_> =
+        keys.files.values().flatten().map(|file_key| &file_key.revision).collect();
+    let (leftovers, others): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|artifact| {
+        let is_pinned = artifact.revision.as_ref().is_some_and(|commit| requested.contains(commit));
+        !is_pinned && artifact.documents.is_empty() && artifact.files.iter().all(is_shared)
+    });
+    for leftover in &leftovers {
+        let spared_keys: HashSet<_> = leftover.keys.iter().collect();
+        for file in &leftover.files {
+            for version in retained_versions.iter_mut().filter(|version| has_file(version, file)) {
+                let file_keys = keys
+                    .files
+                    .get(&file.name)
+                    .into_iter()
+                    .flatten()
+                    .map(|file_key| &file_key.key.key);
+                version.keys.extend(file_keys.filter(|key| spared_keys.contains(key)).cloned());
+            }
+        }
+    }
+    retained_versions.extend(others);
     retained_versions
+}
+
+/// Whether `version`, whose files are sorted by name, has one with the name and the digest of `file`.
+fn has_file(version: &Artifact, file: &ArtifactFile) -> bool {
+    let index = version.files.binary_search_by(|other| other.name.cmp(&file.name));
+    file.digest.is_some() && index.is_ok_and(|index| version.files[index].digest == file.digest)
 }
 
 impl<'a> ModelKeys<'a> {

@@ -200,9 +200,6 @@ impl HubAccess<'_> {
     /// Copies a small file that is stored under its commit or its default branch. Git's SHA-1 is too weak to name a body that all paths share,
     /// so each URL has its own.
     pub(super) async fn copy_small_file(self, body: &SharedBodyId) -> Option<Response<OriginBody>> {
-        if self.validity().ttl.is_zero() {
-            return None;
-        }
         body.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::GitSha1)?;
         let path = match &body.versioned_path {
             Some(path) => self.reader.locate(path)?,

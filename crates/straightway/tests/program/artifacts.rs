@@ -4,9 +4,11 @@ use straightway_testing::wait_until;
 
 use crate::behind_routes::run;
 use crate::mirrors::Setup;
+use crate::origins::Reply;
 use crate::origins::kinds::Kind;
 use crate::origins::publisher::Publisher;
 use crate::origins::service::Service;
+use crate::origins::site::wait_until_idle;
 use crate::process::{Client, Node, sh};
 use crate::support::pattern;
 
@@ -221,6 +223,12 @@ const UNCHANGED: [(&str, usize); 3] = [("card", 4), ("license", 7), ("base", LEN
 /// its own name. The second client either lacks the unchanged files, or has them and sends only a `HEAD`.
 fn moved_models() -> (Setup, Vec<(String, [String; 2])>) {
     let mut hub = Publisher::start();
+    let moved = moved_models_at(&hub);
+    hub.origin.stop();
+    moved
+}
+
+fn moved_models_at(hub: &Publisher) -> (Setup, Vec<(String, [String; 2])>) {
     let setup = Setup::start(&hub.routes().replacen("origin", "ttl = '0s'\norigin", 1), &[]);
     let models = (0..8).map(|way: u64| {
         let name = format!("org/m{way}");
@@ -253,8 +261,45 @@ fn moved_models() -> (Setup, Vec<(String, [String; 2])>) {
         (name, commits)
     });
     let models = models.collect();
-    hub.origin.stop();
     (setup, models)
+}
+
+#[test]
+fn a_pinned_commit_without_a_list_is_no_leftover_of_one_with_the_same_file() {
+    let hub = Publisher::start();
+    let [pinned, newer] = [b"0", b"1"]
+        .map(|config| hub.push_model("org/m", &[("card", b"card"), ("config", config)]));
+    let list = format!("/tree/{pinned}");
+    hub.intercept(move |asked| asked.target.contains(&list).then(|| Reply::status(503)));
+    let setup = Setup::start(&hub.routes(), &[]);
+    for commit in [&pinned, &newer] {
+        pull(&setup, "org/m", commit, &["card"]);
+    }
+    wait_until_idle(&setup.node);
+    assert_eq!(code_and_output(&setup, &format!("rm huggingface:org/m@{newer}")).0, 0);
+    assert_eq!(rows(&setup, "huggingface:org/m", "revision"), json!([[pinned]]));
+}
+
+#[test]
+fn a_removed_commit_stays_away_once_its_successor_has_its_own_copies() {
+    let hub = Publisher::start();
+    let (setup, models) = moved_models_at(&hub);
+    setup.reload(&hub.routes());
+    // The former commit of each second model was pulled by its branch.
+    for (name, [old, new]) in models.iter().step_by(2) {
+        let revisions = || {
+            wait_until_idle(&setup.node);
+            rows(&setup, &format!("huggingface:{name}"), "revision")
+        };
+        assert_eq!(code_and_output(&setup, &format!("rm huggingface:{name}@{old}")).0, 0);
+        pull(&setup, name, new, &UNCHANGED.map(|(file, _)| file));
+        assert_eq!(revisions(), json!([[new]]), "{name}");
+        let third = hub.push_model(name, &[("other", b"other")]);
+        pull(&setup, name, &third, &["other"]);
+        wait_until_idle(&setup.node);
+        assert_eq!(code_and_output(&setup, &format!("rm huggingface:{name}@{new}")).0, 0);
+        assert_eq!(revisions(), json!([[third]]), "{name}");
+    }
 }
 
 #[test]
