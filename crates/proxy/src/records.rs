@@ -58,12 +58,14 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 }
 
 /// Selects the cached responses that a user may no longer read.
-#[derive(Debug, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Hash, Serialize, Deserialize)]
 pub struct Revocation {
     /// The key of a revoked response begins with one of these prefixes.
     pub prefixes: Vec<String>,
     /// Cache key suffixes. A response is revoked if its key has one of these suffixes and one of the `prefixes`.
     pub ends: Vec<String>,
+    /// At a hub, the beginning of all prefixes. The rest of each one stands for all its capitalizations.
+    pub(crate) hub_root: Option<String>,
 }
 
 /// The records of one repository at one moment.

@@ -31,7 +31,7 @@ impl RevocationRecorder {
     /// `true` if the revocation was committed or needs no record.
     pub(super) fn record(
         &self,
-        Revocation { prefixes, ends }: &Revocation,
+        Revocation { prefixes, ends, .. }: &Revocation,
     ) -> impl Future<Output = bool> + use<'_> {
         let mut revocations = Vec::new();
         for prefix in prefixes.iter().filter(|prefix| self.may_reappear(prefix)) {

@@ -1,5 +1,6 @@
 //! Revokes a user's access by removing their responses from all members and disks. Otherwise those responses would be served again in an
 //! origin outage.
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -13,6 +14,8 @@ use crate::records::Revocation;
 const PAGE_KEYS: usize = 1024;
 /// Maximum number of keys purged concurrently.
 const MAX_CONCURRENT_PURGES: usize = 32;
+/// Up to this number of prefixes, a revocation also takes the capitalizations of other logins, for the sake of absent members and disks.
+const MAX_UNMATCHED_PREFIXES: usize = 16;
 /// Minimum interval before the same access revocation is recorded durably again. Applies only to revocations that match no response on this
 /// node. Those are recorded because an offline member or disk may have matching responses.
 const UNMATCHED_REVOKE_INTERVAL: Duration = Duration::from_mins(1);
@@ -22,8 +25,11 @@ impl HttpCache {
     /// access. If the key is protected from eviction, `revokes_access` also removes its responses from the other members.
     pub(crate) async fn invalidate_stale(&self, key: &str, revokes_access: bool) {
         if revokes_access && self.store.is_kept_anywhere(key) {
-            let revocation =
-                Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
+            let revocation = Revocation {
+                prefixes: vec![key.to_owned()],
+                ends: vec![key.to_owned()],
+                hub_root: None,
+            };
             Box::pin(self.revoke(revocation)).await;
         }
         Box::pin(self.store.remove(key)).await;
@@ -32,7 +38,8 @@ impl HttpCache {
     /// Revokes a user's access by removing their cached responses on all members. An offline member or disk may also have such responses.
     /// If one is offline, the revocation is recorded durably even when no key on this node matches.
     pub(crate) async fn revoke(&self, revocation: Revocation) {
-        let has_matches = self.revoke_locally(&revocation).await;
+        let revocation = self.with_stored_capitalizations(revocation).await;
+        let has_matches = self.remove_revoked(&revocation).await;
         let members = self.members();
         if let Some(members) = members {
             members.notify_holders(ProxyCall::Revoke(serde_json::json!(revocation))).await;
@@ -53,9 +60,34 @@ impl HttpCache {
         }
     }
 
+    /// Applies the revocation of another member, which does not know this node's keys.
+    pub(crate) async fn revoke_locally(&self, revocation: &Revocation) {
+        self.remove_revoked(&self.with_stored_capitalizations(revocation.clone()).await).await;
+    }
+
+    /// Spells the prefixes out, because the ledger and members of the previous release compare them exactly.
+    async fn with_stored_capitalizations(&self, revocation: Revocation) -> Revocation {
+        let Some(root) = &revocation.hub_root else { return revocation };
+        let mut prefixes = BTreeSet::new();
+        let mut searched = HashSet::new();
+        for prefix in revocation.prefixes {
+            if searched.insert(prefix.to_ascii_lowercase()) {
+                for spelling in self.store.capitalizations(root, &prefix).await {
+                    if prefixes.len() < MAX_UNMATCHED_PREFIXES
+                        || !self.keys_between(&spelling, &revocation.ends).await.is_empty()
+                    {
+                        prefixes.insert(spelling);
+                    }
+                }
+            }
+            prefixes.insert(prefix);
+        }
+        Revocation { prefixes: Vec::from_iter(prefixes), ..revocation }
+    }
+
     /// Removes the responses that `revocation` covers from this node, and returns whether there were any. If so, also records the
     /// revocation durably. If recording fails, purges the responses' replicas on the other members.
-    pub(crate) async fn revoke_locally(&self, revocation: &Revocation) -> bool {
+    async fn remove_revoked(&self, revocation: &Revocation) -> bool {
         let store = &self.store;
         let mut keys = Vec::new();
         for prefix in &revocation.prefixes {

@@ -16,12 +16,13 @@ use futures_util::future::{BoxFuture, join};
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Digest, FreshnessClass, HubRequest, Preset};
+use straightway_mirrors::{Digest, FreshnessClass, HubRepository, HubRequest, Preset};
 
 use super::former;
 use super::hub_documents::OnMissingPage;
 use super::permit::is_large_file;
 use super::reader::{MirrorReader, NodePath, read_body};
+use super::recorded::RecordReader;
 use super::service::MirrorService;
 use super::tables::ListEnd;
 use crate::logged::LoggedResult as _;
@@ -141,11 +142,20 @@ impl MirrorService {
     ) {
         let Some(preset) = request.preset() else { return };
         let located = &mirror_request.located;
+        let reader = MirrorReader::for_step(self, request, mirror_request);
         let folders = match (
             HubRequest::of(preset, &located.place),
             preset.repository(&located.place.path),
         ) {
-            (Some(hub_request), _) => vec![hub_request.repository.files_path()],
+            (Some(HubRequest { repository, .. }), _) => {
+                // An absent member or disk may have the only keys that are spelled as in a record.
+                let records = RecordReader::load_for_model(reader, &repository).await;
+                let recorded = records
+                    .iter()
+                    .flat_map(RecordReader::all)
+                    .map(|record| HubRepository::from_name(&record.artifact.repository));
+                recorded.chain([repository]).map(|name| name.files_path()).collect()
+            }
             // Revoke only the image's manifests and blobs. The folder of the image `app` may also contain `app/worker`, which has its own
             // access rights.
             (None, Some(image)) if preset.has_blobs() && !preset.is_hub() => {
@@ -155,9 +165,9 @@ impl MirrorService {
             (None, None) => return,
         };
         let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
-        let suffixes = MirrorReader::for_step(self, request, mirror_request)
-            .key_suffixes(&path_of(request, mirror_request), MirrorStep::Name);
-        self.cache.revoke(Revocation { prefixes, ends: suffixes }).await;
+        let ends = reader.key_suffixes(&path_of(request, mirror_request), MirrorStep::Name);
+        let hub_root = preset.is_hub().then(|| located.root.clone());
+        self.cache.revoke(Revocation { prefixes, ends, hub_root }).await;
     }
 }
 

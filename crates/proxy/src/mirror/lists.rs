@@ -226,18 +226,21 @@ impl MirrorReader<'_> {
         let suffixes = self.key_suffixes(&path, MirrorStep::Whole);
         let prefix = &path.located.target.key;
         let store = &self.mirrors.store;
-        for key in self.keys(prefix).await {
-            let rest = key.strip_prefix(prefix).unwrap_or_default();
-            if rest.starts_with(['/', '?', '#'])
-                && suffixes.iter().any(|suffix| rest.ends_with(suffix))
-                && !store.is_kept_anywhere(&key)
-            {
-                store.remove(&key).await;
+        for spelling in store.capitalizations(&path.located.root, prefix).await {
+            for key in self.keys(&spelling).await {
+                let rest = key.strip_prefix(&spelling).unwrap_or_default();
+                if rest.starts_with(['/', '?', '#'])
+                    && suffixes.iter().any(|suffix| rest.ends_with(suffix))
+                    && !store.is_kept_anywhere(&key)
+                {
+                    store.remove(&key).await;
+                }
             }
         }
         if !spares_kept {
             let prefixes = ['/', '?', '#'].map(|separator| format!("{prefix}{separator}")).into();
-            self.mirrors.cache.revoke(Revocation { prefixes, ends: suffixes }).await;
+            let hub_root = Some(path.located.root.clone());
+            self.mirrors.cache.revoke(Revocation { prefixes, ends: suffixes, hub_root }).await;
         }
     }
 }

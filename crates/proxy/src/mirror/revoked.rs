@@ -48,7 +48,7 @@ impl RevocationDetector {
         root: &str,
         hub_request: &HubRequest,
     ) -> bool {
-        let api_path = hub_request.repository.api_path();
+        let api_path = hub_request.repository.api_path().to_ascii_lowercase();
         let scope = (&request.route.settings.path, root, &*api_path);
         self.last_denials.get(scope).is_some_and(|(denied_at, _)| {
             self.last_successes.get(scope).is_none_or(|(served_at, _)| served_at < denied_at)
@@ -86,7 +86,8 @@ impl RevocationDetector {
             &*located.target.key,
             located.resource.accept,
         ));
-        let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.api_path());
+        let hub = HubRequest::of(preset, &located.place)
+            .map(|hub| hub.repository.api_path().to_ascii_lowercase());
         let repository_scope = hub.as_deref().map(|path| (route_path, &*located.root, path));
         let form_key = (url_scope, matches!(mirror_request.step, MirrorStep::Name));
         if StatusClass::from_status(status) == StatusClass::Missing {

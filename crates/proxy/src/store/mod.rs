@@ -2,6 +2,7 @@
 mod admission;
 mod adopt;
 pub(crate) mod attributes;
+mod capitalizations;
 pub(crate) mod centre_file;
 pub(crate) mod complete;
 mod decode_cache;

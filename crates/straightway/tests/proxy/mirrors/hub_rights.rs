@@ -3,6 +3,7 @@ use serde_json::json;
 
 use super::costs::{LONG_TTL, mirror_of, office_of};
 use super::node::Mirror;
+use crate::origins::Reply;
 use crate::origins::public_hub::{PublicHub, commit_id};
 use crate::process::Client;
 
@@ -67,11 +68,17 @@ fn a_centres_list_opens_no_file_at_its_office() {
 
 #[test]
 fn the_renewal_of_one_login_shows_that_another_has_lost_a_kept_model() {
+    for bobs_name in ["/m/", "/M/"] {
+        lose_kept_model(&path("a.bin").replace("/m/", bobs_name));
+    }
+}
+
+fn lose_kept_model(bobs_file: &str) {
     let hub = gated_hub();
     let mirror = mirror_of(&hub, "huggingface");
     let file = path("a.bin");
     mirror.text(&file, &ANN);
-    mirror.text(&file, &BOB);
+    mirror.text(bobs_file, &BOB);
     let keep = json!({ "host": "node.example", "keeps": [{ "name": file, "forever": true, "files": [{ "path": file }] }] }).to_string();
     let mut admin = Client::connect(mirror.node.admin).unwrap();
     assert_eq!(
@@ -81,7 +88,8 @@ fn the_renewal_of_one_login_shows_that_another_has_lost_a_kept_model() {
     hub.edit("m", |model| model.is_hidden = true);
     admit(&hub, Some(&["bob"]));
     mirror.expire("");
-    assert_eq!([ANN, BOB, ANN].map(|login| mirror.get(&file, &login).status), [200, 200, 404]);
+    let requests = [(&*file, ANN), (bobs_file, BOB), (&*file, ANN)];
+    assert_eq!(requests.map(|(file, login)| mirror.get(file, &login).status), [200, 200, 404]);
 }
 
 #[test]
@@ -98,4 +106,36 @@ fn a_revocation_reaches_the_end_of_a_long_repository() {
     mirror.text(&path("a.bin"), &ANN);
     admit(&hub, Some(&["bob"]));
     assert_eq!(["b.bin", "a.bin"].map(|file| mirror.get(&path(file), &ANN).status), [403; 2]);
+}
+
+#[test]
+fn a_revocation_covers_each_capitalization_and_no_other_repository_or_login() {
+    const REVOKED: [&str; 4] = ["A-BC", "A-bC", "a-Bc", "a-bc"];
+    // These sort before, between and after them.
+    const OTHERS: [&str; 6] = ["A-B", "A-BCD", "A-bD", "Z", "a-a", "b"];
+    let hub = PublicHub::start();
+    let mirror = mirror_of(&hub, "huggingface");
+    let file = |name: &str| format!("/huggingface/org/{name}/resolve/main/a.bin");
+    let description = |name: &str| format!("/api/models/org/{name}/refs");
+    let statuses = |name: &str, login: [&str; 1]| {
+        [file(name), format!("/huggingface{}", description(name))]
+            .map(|path| mirror.get(&path, &login).status)
+    };
+    for name in OTHERS.into_iter().chain(["a-bc"]).map(str::to_lowercase) {
+        hub.push(&name, [("a.bin".to_owned(), "secret".into())]);
+        hub.edit(&name, |model| model.readers = Some(vec!["ann", "bob"]));
+    }
+    for name in REVOKED.into_iter().chain(OTHERS) {
+        hub.origin.decides(&description(name), |asked| {
+            asked.field("authorization").map_or(Reply::status(401), |_| Reply::ok("{}"))
+        });
+        assert_eq!([ANN, BOB].map(|login| statuses(name, login)), [[200; 2]; 2]);
+        hub.origin.decides(&description(name), |_| Reply::status(503));
+    }
+    hub.origin.otherwise(|_| Reply::status(401).with("x-error-code: RepoNotFound"));
+    assert_eq!(mirror.get(&file("a-bC"), &ANN).status, 401);
+    hub.origin.otherwise(|_| Reply::status(503));
+    assert_eq!(REVOKED.map(|name| statuses(name, ANN)), [[503; 2]; 4]);
+    assert_eq!(REVOKED.map(|name| statuses(name, BOB)), [[200; 2]; 4]);
+    assert_eq!(OTHERS.map(|name| statuses(name, ANN)), [[200; 2]; 6]);
 }
