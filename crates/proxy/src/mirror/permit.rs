@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{AGE, CONTENT_TYPE, DATE};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::CACHE_STATUS;
 use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{
@@ -25,7 +25,7 @@ use super::reader::{MirrorReader, NodePath};
 use super::send::{RequestDestination, ServiceCall};
 use super::tables::ListEnd;
 use crate::clock::now_ms;
-use crate::origin::accounts::BACKGROUND_HEADER;
+use crate::origin::accounts::{BACKGROUND_HEADER, BACKGROUND_PROOF};
 use crate::reason::Reason;
 use crate::request::WARM_HEADER;
 use crate::request::mirrored::{
@@ -131,9 +131,11 @@ impl<'a> HubAccess<'a> {
             let asked_ms = now_ms();
             let mut request =
                 self.reader.request(path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-            // A low quota does not hold a proof back, because that saves clients a request for each file.
+            // A centre must not hold a proof back like other background work.
             request.headers.remove(BACKGROUND_HEADER);
             request.headers.remove(WARM_HEADER);
+            let headers = request.forwarded_headers();
+            request.headers.insert(BACKGROUND_HEADER, HeaderValue::from_static(BACKGROUND_PROOF));
             let Some(step) = request.mirror_request.as_deref() else {
                 return Proof::NotGranted(asked_ms);
             };
@@ -141,7 +143,7 @@ impl<'a> HubAccess<'a> {
             call.stops_at_link = true;
             let method = if question == Question::AuthCheck { Method::GET } else { Method::HEAD };
             let destination = RequestDestination::for_resource(&path.located);
-            let answer = call.exchange(&destination, &method, request.forwarded_headers());
+            let answer = call.exchange(&destination, &method, headers);
             match tokio::time::timeout(QUESTION_TIMEOUT, answer).await {
                 Ok(Ok(answer))
                     if !is_outage(answer.response.status()) && !is_substitute(&answer) =>

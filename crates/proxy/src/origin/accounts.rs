@@ -26,6 +26,8 @@ use crate::upstream::{
 
 /// Marks a request for which neither a client nor a command waits.
 pub(crate) const BACKGROUND_HEADER: &str = "straightway-background";
+/// The [`BACKGROUND_HEADER`] value of a question about a right.
+pub(crate) const BACKGROUND_PROOF: &str = "proof";
 /// The [`WARM_HEADER`] value of a repair, which is held back only in the background.
 pub(crate) const WARM_FOR_REPAIR: &str = "repair";
 /// The node's own work leaves `1 / CLIENT_SHARE_DIVISOR` of a quota to clients.
@@ -71,6 +73,8 @@ enum QuotaBucket {
 enum Urgency {
     /// A client's request, a free one, a command's repair, or the rest of a file that clients may be reading.
     Immediate,
+    /// It may use the clients' share, because it saves them a request for each file.
+    Proof,
     Warm,
     Background,
 }
@@ -128,9 +132,11 @@ impl Accounts {
         let is_free = bucket == QuotaBucket::Manifests && method == Method::HEAD;
         let is_warm =
             request.headers.get(WARM_HEADER).is_some_and(|value| value != WARM_FOR_REPAIR);
+        let background = request.headers.get(BACKGROUND_HEADER);
         let urgency = match () {
             () if is_free => Urgency::Immediate,
-            () if request.headers.contains_key(BACKGROUND_HEADER) => Urgency::Background,
+            () if background.is_some_and(|value| value == BACKGROUND_PROOF) => Urgency::Proof,
+            () if background.is_some() => Urgency::Background,
             () if is_warm => Urgency::Warm,
             () => Urgency::Immediate,
         };
@@ -330,6 +336,7 @@ impl QuotaWindow {
             && self.remaining.saturating_sub(in_flight) <= self.limit / CLIENT_SHARE_DIVISOR;
         let must_wait = match urgency {
             Urgency::Immediate => false,
+            Urgency::Proof => is_low && self.remaining <= in_flight,
             // After a 429, clients have nothing to lose, and `warm` waits by itself. A new run may ask, because the quota may have been raised.
             Urgency::Warm => is_low && !self.is_enforced,
             Urgency::Background => is_low,

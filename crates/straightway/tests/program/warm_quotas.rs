@@ -156,7 +156,7 @@ fn warm_leaves_a_share_to_clients_and_other_quotas_go_on() {
     assert_eq!(setup.get(&format!("/huggingface/a/m/resolve/{COMMIT}/21")), (200, "21".into()));
     assert_eq!(window.lock().unwrap().refused, 0);
     assert_ran(warm(&setup, &[MODEL, "--max-wait", "0"], "hf_secret"), 0, "fetched");
-    assert!(window.lock().unwrap().refused <= 1, "only the proof that the model is public");
+    assert_eq!(window.lock().unwrap().refused, 0);
     assert!(!setup.log().contains("hf_secret"));
 }
 
