@@ -217,12 +217,11 @@ impl MemberLedger<'_> {
     ) -> Result<u64, KeepError> {
         /// Maximum number of log entries appended concurrently.
         const AT_ONCE: usize = 8;
-        if json.len() > entry::MAX_STAGED_BYTES {
+        let Some((parts, final_entry)) = entry::encode_change(change_id, json) else {
             let message =
                 "the command is too large for the cluster's log; name fewer artifacts at a time";
             return Err(KeepError::Invalid(message.to_owned()));
-        }
-        let (parts, final_entry) = entry::encode_change(change_id, json);
+        };
         for batch in parts.chunks(AT_ONCE) {
             let appends: Vec<_> =
                 batch.iter().map(|part| self.cluster.append(part, None)).collect();

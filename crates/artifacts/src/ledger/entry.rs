@@ -18,7 +18,7 @@ const KIND_COMMIT: u8 = b'C';
 const PART_BYTES: usize = 48 << 10;
 /// Maximum total size of the buffered fragments of incomplete changes. On overflow the oldest change is dropped. If that change is later
 /// committed, this member must fetch the ledger from a peer.
-pub(super) const MAX_STAGED_BYTES: usize = 1 << 30;
+const MAX_STAGED_BYTES: usize = 1 << 30;
 /// Maximum number of incomplete changes whose fragments are buffered. On overflow the oldest change is dropped.
 const MAX_STAGED_CHANGES: usize = 64;
 
@@ -52,14 +52,17 @@ pub(super) fn encode_bootstrap(attempt_id: u64) -> Bytes {
 }
 
 /// Splits the change `json` into log entries that share the ID `change_id`. Returns the leading fragments, which may be committed in any
-/// order, and the final entry, which must be committed last.
-pub(super) fn encode_change(change_id: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
+/// order, and the final entry, which must be committed last. Returns `None` if no member could stage the change.
+pub(super) fn encode_change(change_id: u64, json: &[u8]) -> Option<(Vec<Bytes>, Bytes)> {
+    if json.len() > MAX_STAGED_BYTES {
+        return None;
+    }
     let (leading_bytes, final_bytes) = json.split_at(json.len().saturating_sub(PART_BYTES));
     let parts = leading_bytes
         .chunks(PART_BYTES)
         .enumerate()
         .map(|(index, part)| encode(KIND_PART, change_id, index * PART_BYTES, part));
-    (parts.collect(), encode(KIND_COMMIT, change_id, leading_bytes.len(), final_bytes))
+    Some((parts.collect(), encode(KIND_COMMIT, change_id, leading_bytes.len(), final_bytes)))
 }
 
 fn encode(kind: u8, id: u64, offset: usize, bytes: &[u8]) -> Bytes {
@@ -155,9 +158,16 @@ mod tests {
     }
 
     #[test]
+    fn a_change_that_no_member_could_stage_is_refused() {
+        // Zeroed pages take no memory until they are written.
+        assert!(encode_change(7, &vec![0; MAX_STAGED_BYTES + 1]).is_none());
+    }
+
+    #[test]
     fn a_long_change_counts_from_its_last_entry_and_only_with_all_parts() {
         for key_bytes in [1, PART_BYTES, 3 * PART_BYTES] {
-            let (parts, last) = encode_change(7, &serde_json::to_vec(&change(key_bytes)).unwrap());
+            let (parts, last) =
+                encode_change(7, &serde_json::to_vec(&change(key_bytes)).unwrap()).unwrap();
             for skipped in 0..=parts.len() {
                 let mut reader = EntryReader::default();
                 for (_, part) in parts.iter().enumerate().rev().filter(|(at, _)| *at != skipped) {

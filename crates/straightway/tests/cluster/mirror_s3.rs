@@ -1,11 +1,13 @@
 //! An S3 client whose requests go to different members, as behind a load balancer.
 use straightway_testing::http::Client;
+use straightway_testing::skips_long_test;
 
 use crate::nodes::Nodes;
 use crate::scripted::Reply;
+use crate::scripted::public_hub::PublicHub;
 use crate::scripted::publisher::Publisher;
 use crate::scripted::s3::{S3Client, elements};
-use crate::scripted::site::Site;
+use crate::scripted::site::{Site, wait_until_idle};
 
 #[test]
 fn a_reader_keeps_its_commit_at_another_member() {
@@ -135,4 +137,44 @@ fn an_offline_cluster_finds_the_stored_file_among_thousands_of_excluded_ones() {
         keys != ["ServiceUnavailable"]
     });
     assert_eq!(keys, ["org/m/a", "org/m/x/z"]);
+}
+
+#[test]
+fn an_offline_list_gives_up_among_thousands_of_files_of_another_login() {
+    if skips_long_test() {
+        return;
+    }
+    let hub = PublicHub::start();
+    let names: Vec<_> =
+        (0..2001).map(|number| format!("{number}.bin")).chain(["README.md".to_owned()]).collect();
+    let commit = hub.push("m", names.iter().map(|name| (name.clone(), "same".into())));
+    hub.edit("m", |model| model.readers = Some(vec!["ann"]));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let settings = format!("s3 = '127.0.0.1:0'\n{}", hub.route("huggingface"));
+    std::fs::write(&file, &settings).unwrap();
+    let nodes = Nodes::start_with(1, &["--config", file.path().to_str().unwrap()]);
+    let path = |name: &str| format!("/huggingface/org/m/resolve/{commit}/{name}");
+    let list = |prefix: &str| {
+        S3Client::anonymous(nodes.node(0)).request(
+            "GET",
+            &format!("?prefix=org/m@{commit}/{prefix}"),
+            &[],
+        )
+    };
+    for name in &names {
+        assert_eq!(nodes.get(0, &path(name), &[("authorization", "Bearer ann")]).status, 200);
+    }
+    assert_eq!(nodes.get(0, &path("README.md"), &[]).status, 200);
+    for cursor in ["", "&cursor=1000", "&cursor=2000"] {
+        let page = format!(
+            "/huggingface/api/models/org/m/tree/{commit}?recursive=true&expand=false{cursor}"
+        );
+        assert_eq!(nodes.get(0, &page, &[]).status, 200);
+    }
+    wait_until_idle(nodes.node(0));
+    std::fs::write(&file, format!("offline = true\n{settings}")).unwrap();
+    assert!(nodes.cli(0, &["reload"]).status.success());
+    let all = list("");
+    assert!(all.status == 503 && all.text().contains("other logins"), "{}", all.text());
+    assert_eq!(elements(&list("R"), "Key").len(), 1);
 }

@@ -49,6 +49,7 @@ mod routes;
 mod samples;
 mod settings;
 mod several_disks;
+mod silent_nodes;
 mod slips;
 #[path = "../support/mod.rs"]
 mod support;

@@ -82,6 +82,19 @@ fn entries_that_are_derived_from_each_other_still_expire() {
 }
 
 #[test]
+fn a_derived_entry_is_as_old_as_its_source() {
+    let hub = PublicHub::start();
+    let mirror = mirror_of(&hub, "huggingface");
+    push(&hub, "old");
+    let is_old = |revision: &str| {
+        let path = format!("/huggingface/org/m/resolve/{revision}/b.bin");
+        !matches!(mirror.get(&path, &[]).header("age"), None | Some("0" | "1"))
+    };
+    wait_until("the entry of the commit is older", || is_old(&commit_id(0)));
+    assert_eq!(hub.cost_of(|| assert!(is_old("main"))), (0, 0));
+}
+
+#[test]
 fn a_restart_undoes_no_purge() {
     let hub = PublicHub::start();
     let mut mirror = mirror_of(&hub, "huggingface");
