@@ -38,7 +38,7 @@ pub(crate) type JsonFields = Map<String, Value>;
 
 /// A JSON object from an upstream service, with all its fields. It is stored as text, because parsed values take 10 to 100 times the
 /// memory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ServiceEntry(Arc<str>);
 
 impl ServiceEntry {

@@ -2,7 +2,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The mirror kinds for which the node records artifact versions and their files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RecordKind {
     /// Models, datasets, spaces and kernels.

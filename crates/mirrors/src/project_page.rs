@@ -2,8 +2,8 @@
 use serde_json::Value;
 
 use crate::digest::{Algorithm, Digest};
-use crate::document::elements::JsonElements;
 use crate::document::html::{HtmlScanner, HtmlToken, attribute};
+use crate::document::split::{JsonPiece, JsonSplitter};
 use crate::preset::{file_name, percent_decode};
 
 /// One link on the page of a Python project.
@@ -35,7 +35,11 @@ impl ProjectFile {
     pub fn parse_page(page: &[u8]) -> Vec<Self> {
         let mut files = Vec::new();
         if page.trim_ascii_start().starts_with(b"{") {
-            JsonElements::default().push(page, |element| files.extend(Self::from_element(element)));
+            JsonSplitter::default().push(page, |piece| {
+                if let JsonPiece::Item { parent: "files", value, .. } = piece {
+                    files.extend(Self::from_element(value));
+                }
+            });
         } else {
             HtmlScanner::default().push(page, |piece| {
                 if let HtmlToken::Tag(tag) = piece {

@@ -13,7 +13,7 @@ use crate::kind::RecordKind;
 pub(crate) const MAX_ALIASES: usize = 16;
 
 /// The metadata of one version of a model, image or package. For models and packages, bundles store its JSON as the OCI config blob.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ArtifactRecord {
     /// The kind of the artifact's mirror.
     pub kind: RecordKind,
@@ -70,7 +70,7 @@ pub struct ArtifactRecord {
 }
 
 /// An OCI referrer: a manifest, such as a signature, that is attached to another manifest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Referrer {
     /// The digest of the manifest that the referrer is about.
     pub subject: String,
@@ -79,7 +79,7 @@ pub struct Referrer {
 }
 
 /// A file in an [`ArtifactRecord`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecordedFile {
     /// The file's name in the artifact. For an image, `manifests/DIGEST` or `blobs/DIGEST`.

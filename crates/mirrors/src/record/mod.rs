@@ -14,6 +14,8 @@ pub mod image;
 mod names;
 mod npm;
 mod page_choice;
+mod page_excerpt;
+mod page_writer;
 mod pypi;
 mod pypi_head;
 mod pypi_link;
@@ -29,8 +31,11 @@ pub use hub::{file_table, hub_response};
 pub use hub_entries::description_in;
 pub use names::{encoded_path, is_safe_path};
 pub(crate) use names::{is_lower_hex, is_safe_relative_path};
+pub use npm::is_abbreviated;
 pub use page_choice::{StoredPage, choose_pages};
-pub use rules::{KindRules, PackagePage, PageMergeMode};
+pub use page_excerpt::{PageEntry, PageExcerpt};
+pub use page_writer::PageWriter;
+pub use rules::{KindRules, PackagePage, PageAddition, PageEdits, PageMergeMode};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 
 impl RecordKind {

@@ -1,5 +1,5 @@
 //! Records npm package versions, and builds the registry's package document from those records.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::{BASE64, HEXLOWER};
 use http::Response;
@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_package_tag, is_word};
 use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
+use super::{PageEdits, PageEntry};
 use crate::digest::Algorithm;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 use crate::preset::{UpstreamLocation, file_name, percent_decode};
@@ -18,6 +19,8 @@ use crate::presets::find_preset;
 /// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
 /// dominate the size of the stored records, and the tarball contains them anyway.
 const MAX_README_BYTES: usize = 4 << 10;
+/// The date of a version whose age nothing bounds. It passes no check for a minimum age.
+const UNKNOWN_DATE: &str = "9999-01-01T00:00:00.000Z";
 
 pub(super) struct NpmRules;
 
@@ -40,6 +43,15 @@ struct PackageDocument {
     /// The highest recorded version and its package metadata, used as a fallback if no upstream document was read.
     #[serde(skip)]
     described_by: Option<(String, ServiceEntry)>,
+    /// The versions that the document lists without holding them.
+    #[serde(skip)]
+    passed: BTreeSet<String>,
+    /// Whether an upstream document has stated the date of any version.
+    #[serde(skip)]
+    has_dates: bool,
+    /// The latest possible date of each added or undated version.
+    #[serde(skip)]
+    latest_dates: BTreeMap<String, String>,
 }
 
 /// One version's metadata as JSON text. It is not parsed, because a package's versions can total tens of MiB, and ten times that when
@@ -200,6 +212,15 @@ impl PackagePage for PackageDocument {
         }
         self.is_read = true;
         self.versions.extend(document.versions);
+        self.versions.retain(|number, _| !self.passed.contains(number));
+        let modified = document.others.get("modified").or(document.time.get("modified"));
+        let modified = modified.and_then(Value::as_str).unwrap_or(UNKNOWN_DATE);
+        for number in self.versions.keys().chain(&self.passed) {
+            if !document.time.contains_key(number) {
+                self.latest_dates.entry(number.clone()).or_insert_with(|| modified.to_owned());
+            }
+        }
+        self.has_dates |= document.time.keys().any(|name| Version::parse(name).is_ok());
         self.time.extend(document.time);
         self.others.extend(document.others);
         for (tag, version) in document.tags {
@@ -240,6 +261,7 @@ impl PackagePage for PackageDocument {
             return has_moved_tag;
         }
         self.versions.insert(version_number.clone(), to_document_entry(version, file, link).into());
+        self.latest_dates.entry(version_number.clone()).or_insert_with(|| latest_date(version));
         self.repair_dangling_tags();
         true
     }
@@ -249,12 +271,43 @@ impl PackagePage for PackageDocument {
         self.repair_dangling_tags();
     }
 
+    fn pass(&mut self, entry: PageEntry<'_>, _edits: &PageEdits) -> Option<Vec<u8>> {
+        let comma = if self.passed.is_empty() { "" } else { "," };
+        let name = format!("{comma}{}:", json!(entry.name));
+        let is_new = !self.versions.contains_key(&entry.name) && self.passed.insert(entry.name);
+        is_new.then(|| [name.as_bytes(), entry.text].concat())
+    }
+
+    fn opening(&self, _accept: &str) -> &'static str {
+        "\"versions\":{"
+    }
+
+    fn companion(&self, _link: &str) -> Option<String> {
+        None
+    }
+
+    // npm takes a version without a date for old enough, so each gets the latest date that it can have.
+    fn complete(&mut self, edits: &PageEdits) -> bool {
+        let wants_dates = !is_abbreviated(edits.accept);
+        if self.has_dates || !self.is_read || wants_dates && edits.is_substitute {
+            for (number, date) in &self.latest_dates {
+                self.time.entry(number).or_insert(json!(date));
+            }
+        } else if !wants_dates {
+            // A client would take the few recorded dates for all, and not ask for the full document.
+            self.time.clear();
+        }
+        self.is_read && wants_dates && edits.is_substitute
+    }
+
     fn write(&self, _accept: &str) -> Option<Response<String>> {
         let mut tags = self.tags.clone();
         // Add a `latest` tag if there is none, because `npm install NAME` needs it to choose a version.
-        if let Some(latest_version) = self.versions.keys().max_by_key(|number| {
-            (prerelease_label(number).next().is_none(), version_sort_key(number))
-        }) {
+        if let Some(latest_version) =
+            self.versions.keys().chain(&self.passed).max_by_key(|number| {
+                (prerelease_label(number).next().is_none(), version_sort_key(number))
+            })
+        {
             tags.entry("latest").or_insert(json!(latest_version));
         }
         let text = if let Some(requested_version) = &self.asked {
@@ -268,6 +321,16 @@ impl PackagePage for PackageDocument {
             other_fields.retain(|name, _| name != "versions" && name != "dist-tags");
             other_fields.extend(self.others.clone());
             time.extend(self.time.clone());
+            // A client may conclude from `modified` that all versions are old enough.
+            if let Some(Value::String(modified)) = other_fields.get_mut("modified")
+                && let Some(date) = self
+                    .latest_dates
+                    .values()
+                    .max()
+                    .filter(|date| date.as_str() > modified.as_str())
+            {
+                modified.clone_from(date);
+            }
             serde_json::to_string(&Self {
                 tags,
                 versions: self.versions.clone(),
@@ -297,10 +360,10 @@ impl PackageDocument {
     fn repair_dangling_tags(&mut self) {
         self.tags.retain(|_, tag_target| {
             let named = tag_target.as_str().unwrap_or_default();
-            if self.versions.contains_key(named) {
+            if self.versions.contains_key(named) || self.passed.contains(named) {
                 return true;
             }
-            let older_versions = self.versions.keys().filter(|candidate| {
+            let older_versions = self.versions.keys().chain(&self.passed).filter(|candidate| {
                 prerelease_label(candidate).eq(prerelease_label(named))
                     && version_sort_key(candidate) < version_sort_key(named)
             });
@@ -327,6 +390,18 @@ impl From<VersionText> for Value {
         }
         version
     }
+}
+
+/// Whether an `Accept` or `Content-Type` value names the abbreviated form of npm's package document, which has no dates.
+pub fn is_abbreviated(media_types: &str) -> bool {
+    media_types.contains("application/vnd.npm.install-v1+json")
+}
+
+/// Returns when a recorded version was published, or else when the document that listed it was last changed.
+fn latest_date(version: &ArtifactRecord) -> String {
+    let package = Value::from(fields_of(version.description.as_ref()));
+    let modified = package["modified"].as_str().or(package["time"]["modified"].as_str());
+    version.time.as_deref().or(modified).unwrap_or(UNKNOWN_DATE).to_owned()
 }
 
 /// Returns the file name of a version's tarball.

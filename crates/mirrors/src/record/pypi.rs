@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
 use super::pypi_head::ProjectMetadata;
-use super::pypi_link::{PageLink, escape_html, without_query};
+use super::pypi_link::{PageLink, escape_html, metadata_link, without_query};
 use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
+use super::{PageEdits, PageEntry};
 use crate::digest::Algorithm;
 use crate::document::html::{HtmlScanner, HtmlToken};
 use crate::entry::{JsonFields, ServiceEntry};
@@ -31,6 +32,16 @@ struct ProjectPage {
     head_source: MetadataSource,
     /// The upstream page's `versions` list. If `None`, the list is derived from the linked file names.
     versions: Option<Vec<Value>>,
+    passed: PassedLinks,
+}
+
+/// A summary of the links that a page lists without holding them.
+#[derive(Default)]
+struct PassedLinks {
+    count: usize,
+    versions: BTreeSet<String>,
+    lacks_size: bool,
+    has_lost_metadata: bool,
 }
 
 /// The source of a page's project-level metadata. If there are several sources, the one that sorts highest wins.
@@ -190,6 +201,10 @@ impl KindRules for PypiRules {
     }
 }
 
+fn version_of(file_name: &str) -> Option<String> {
+    find_preset("pypi")?.subject(&UpstreamLocation::from_path(file_name, None))?.version
+}
+
 fn index_of(release: &ArtifactRecord) -> &str {
     release.index.as_deref().unwrap_or(MAIN_INDEX)
 }
@@ -216,6 +231,7 @@ impl ProjectPage {
             head: ProjectMetadata::default(),
             head_source: MetadataSource::None,
             versions: None,
+            passed: PassedLinks::default(),
         })
     }
 
@@ -238,7 +254,7 @@ impl ProjectPage {
     }
 
     fn json(&self) -> Option<String> {
-        let mut has_sizes = true;
+        let mut has_sizes = !self.passed.lacks_size;
         let mut files = Vec::new();
         for fields in self.links.values().map(PageLink::json) {
             has_sizes &= fields.contains_key("size");
@@ -251,11 +267,9 @@ impl ProjectPage {
             // API version 1.1 requires a size for every file, so declare 1.0 if any size is missing.
             meta.entry("api-version").or_insert(json!(if has_sizes { "1.1" } else { "1.0" }));
         }
-        let version = |name: &String| {
-            find_preset("pypi")?.subject(&UpstreamLocation::from_path(name, None))?.version
-        };
         let versions = self.versions.clone().unwrap_or_else(|| {
-            let linked_versions: BTreeSet<_> = self.links.keys().filter_map(version).collect();
+            let mut linked_versions = self.passed.versions.clone();
+            linked_versions.extend(self.links.keys().filter_map(|name| version_of(name)));
             linked_versions.into_iter().map(Value::from).collect()
         });
         serde_json::to_string(&JsonPage { files, versions: Some(versions), others: other_fields })
@@ -331,14 +345,55 @@ impl PackagePage for ProjectPage {
     }
 
     fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool) {
-        let len_before = self.links.len();
         self.links.retain(|_, link| should_retain(&link.url));
-        if self.links.len() < len_before {
-            self.versions = None;
-        }
+        self.versions = None;
         for link in self.links.values_mut() {
             link.retain_metadata(should_retain);
         }
+    }
+
+    fn pass(&mut self, entry: PageEntry<'_>, edits: &PageEdits) -> Option<Vec<u8>> {
+        let wants_json = edits.accept.contains("+json");
+        let is_json = !entry.text.starts_with(b"<");
+        let mut text = String::from(if wants_json && self.passed.count > 0 { "," } else { "" });
+        if is_json == wants_json && edits.offers(&metadata_link(&entry.link)) {
+            text += &String::from_utf8_lossy(entry.text);
+            if !is_json {
+                let _ = writeln!(text, "{}</a><br>", escape_html(&entry.name));
+            }
+        } else {
+            let mut link = if is_json {
+                PageLink::from_json(serde_json::from_slice(entry.text).ok()?)
+            } else {
+                PageLink::from_tag(entry.text)?
+            };
+            link.retain_metadata(&mut |url| {
+                self.passed.has_lost_metadata |= !edits.offers(url);
+                edits.offers(url)
+            });
+            if wants_json {
+                text += &Value::from(link.json()).to_string();
+            } else {
+                link.write_html(&mut text);
+            }
+        }
+        self.passed.count += 1;
+        self.passed.lacks_size |= !text.contains("\"size\"");
+        self.passed.versions.extend(version_of(&entry.name));
+        Some(text.into_bytes())
+    }
+
+    fn opening(&self, accept: &str) -> &'static str {
+        if accept.contains("+json") { "\"files\":[" } else { "</h1>\n" }
+    }
+
+    fn companion(&self, link: &str) -> Option<String> {
+        Some(metadata_link(link))
+    }
+
+    // No date is filled in, because an installer that checks dates refuses a file without one.
+    fn complete(&mut self, _edits: &PageEdits) -> bool {
+        self.passed.has_lost_metadata
     }
 
     fn write(&self, accept: &str) -> Option<Response<String>> {

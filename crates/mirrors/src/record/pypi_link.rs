@@ -34,7 +34,9 @@ impl PageLink {
     }
 
     pub(super) fn from_tag(tag: &[u8]) -> Option<Self> {
-        tag.get(..2).filter(|start| start.eq_ignore_ascii_case(b"<a"))?;
+        if !is_anchor(tag) {
+            return None;
+        }
         let mut fields = JsonFields::new();
         for (name, value) in attributes(tag) {
             fields.entry(name).or_insert(value.into());
@@ -136,7 +138,7 @@ impl PageLink {
 
     /// Stops advertising the link's `.metadata` file unless `should_retain` accepts that file's URL.
     pub(super) fn retain_metadata(&mut self, should_retain: &mut dyn FnMut(&str) -> bool) {
-        let metadata_url = format!("{}.metadata", without_query(&self.url));
+        let metadata_url = metadata_link(&self.url);
         for entry in self.json_entry.iter_mut().chain(&mut self.html_attributes) {
             let fields = entry.fields();
             if fields.iter().any(|(name, value)| advertises_metadata(name, value))
@@ -273,7 +275,15 @@ fn string_field<'a>(fields: &'a JsonFields, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_str()
 }
 
-fn file_name_of_url(url: &str) -> String {
+pub(super) fn is_anchor(tag: &[u8]) -> bool {
+    tag.get(..2).is_some_and(|start| start.eq_ignore_ascii_case(b"<a"))
+}
+
+pub(super) fn metadata_link(url: &str) -> String {
+    format!("{}.metadata", without_query(url))
+}
+
+pub(super) fn file_name_of_url(url: &str) -> String {
     percent_decode(file_name(without_query(url))).into_owned()
 }
 

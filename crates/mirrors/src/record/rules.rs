@@ -1,6 +1,9 @@
 //! [`KindRules`] and [`PackagePage`]: all that differs between the records of models, images and packages.
+use std::collections::BTreeSet;
+
 use http::Response;
 
+use super::PageEntry;
 use super::artifact::{ArtifactRecord, RecordedFile};
 use crate::digest::Algorithm;
 
@@ -56,7 +59,7 @@ pub trait KindRules: Sync {
 }
 
 /// How an artifact record is merged into a package's index page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PageMergeMode {
     /// The page is fresh from upstream, so the record only adds missing entries.
     AddMissing,
@@ -64,7 +67,43 @@ pub enum PageMergeMode {
     Override,
 }
 
+/// All inputs of a page besides its sources.
+#[derive(Debug, Clone, Hash)]
+pub struct PageEdits {
+    /// Selects the format.
+    pub accept: &'static str,
+    /// The beginning of the links to the mirror's files.
+    pub base_url: String,
+    /// How `additions` are merged.
+    pub mode: PageMergeMode,
+    /// Whether the page is made from anything but the service's page in the requested form.
+    pub is_substitute: bool,
+    /// The recorded versions to list.
+    pub additions: Vec<PageAddition>,
+    /// If set, the sources' other links are dropped.
+    pub available_links: Option<BTreeSet<String>>,
+}
+
+/// A recorded version that a page is to list.
+#[derive(Debug, Clone, Hash)]
+pub struct PageAddition {
+    /// The version.
+    pub record: ArtifactRecord,
+    /// Its dist-tags of npm.
+    pub tags: Vec<String>,
+    /// The links to list, each with the index of its file in the record.
+    pub links: Vec<(usize, String)>,
+}
+
+impl PageEdits {
+    pub(super) fn offers(&self, link: &str) -> bool {
+        self.available_links.as_ref().is_none_or(|links| links.contains(link))
+    }
+}
+
 /// A package's index page, which lists its versions and files: a PyPI project page or an npm package document.
+///
+/// It holds what it reads in memory, so a `PageWriter` gives it only an excerpt, and passes the other entries by it.
 pub trait PackagePage: Send {
     /// Whether the package version that `record` describes should be listed on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
@@ -86,6 +125,18 @@ pub trait PackagePage: Send {
     /// Removes the files whose link `should_retain` rejects. `should_retain` is not called for a removed file's companions, such as its
     /// `.metadata` file.
     fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool);
+
+    /// Notes that the page lists `entry`, and returns its text, which follows that of the last passed entry. `None` leaves it out.
+    fn pass(&mut self, entry: PageEntry<'_>, edits: &PageEdits) -> Option<Vec<u8>>;
+
+    /// The text in the rendered page after which the passed entries belong.
+    fn opening(&self, accept: &str) -> &'static str;
+
+    /// The link of the companion that the file at `link` may have.
+    fn companion(&self, link: &str) -> Option<String>;
+
+    /// Ends the edits. Returns whether the source cannot be sent as it is, even if no entry was added or removed.
+    fn complete(&mut self, edits: &PageEdits) -> bool;
 
     /// Renders the page in a format that matches `accept`. Returns `None` if the requested version is not on the page.
     fn write(&self, accept: &str) -> Option<Response<String>>;

@@ -9,6 +9,7 @@ mod filter;
 mod hubs;
 mod lists;
 mod names;
+mod page_writer;
 mod read_only;
 mod registries;
 mod repodata;

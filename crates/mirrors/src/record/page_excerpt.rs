@@ -1,0 +1,152 @@
+//! [`PageExcerpt`]: reduces a streamed package page to a few of its entries, so that it can be parsed in little memory.
+use serde::Deserialize;
+use serde_json::json;
+
+use super::RecordKind;
+use super::pypi_link::{escape_html, file_name_of_url, is_anchor};
+use crate::document::html::{HtmlScanner, HtmlToken, attribute};
+use crate::document::split::{JsonPiece, JsonSplitter};
+
+const MAX_EXCERPT_BYTES: usize = 64 << 20;
+
+/// A version in an npm document, or a file on the page of a Python project.
+#[derive(Debug)]
+pub struct PageEntry<'a> {
+    /// The version's number, or the file's name.
+    pub name: String,
+    pub(super) link: String,
+    /// The JSON object or HTML tag.
+    pub(super) text: &'a [u8],
+}
+
+/// A page in the format of its source, with all fields of the package, but only with chosen entries.
+#[derive(Debug)]
+pub struct PageExcerpt {
+    kind: RecordKind,
+    /// `None` until the first byte has shown the format.
+    scanner: Option<Scanner>,
+    text: Vec<u8>,
+}
+
+#[derive(Debug)]
+enum Scanner {
+    Json(JsonSplitter),
+    Html(HtmlScanner),
+}
+
+#[derive(Deserialize)]
+struct NpmVersion {
+    dist: NpmDist,
+}
+
+#[derive(Deserialize)]
+struct NpmDist {
+    tarball: String,
+}
+
+#[derive(Deserialize)]
+struct PythonFile {
+    url: String,
+    filename: Option<String>,
+}
+
+impl PageExcerpt {
+    /// Begins the excerpt of a page of this kind of package.
+    pub fn new(kind: RecordKind) -> Self {
+        Self { kind, scanner: None, text: Vec::new() }
+    }
+
+    /// Reads the next bytes of the page, and asks `is_chosen` about each entry that they complete.
+    pub fn push(&mut self, bytes: &[u8], mut is_chosen: impl FnMut(PageEntry<'_>) -> bool) {
+        let Self { kind, scanner, text } = self;
+        if scanner.is_none() {
+            *scanner = bytes.trim_ascii_start().first().map(|first| match first {
+                b'{' => {
+                    text.push(b'{');
+                    Scanner::Json(JsonSplitter::default())
+                }
+                _ => Scanner::Html(HtmlScanner::default()),
+            });
+        }
+        match scanner.as_mut().filter(|_| text.len() <= MAX_EXCERPT_BYTES) {
+            Some(Scanner::Json(splitter)) => splitter.push(bytes, |piece| {
+                if json_entry(*kind, piece).is_none_or(&mut is_chosen) {
+                    append_piece(text, piece);
+                }
+            }),
+            Some(Scanner::Html(scanner)) => scanner.push(bytes, |token| {
+                let HtmlToken::Tag(tag) = token else { return };
+                let Some(entry) = html_entry(tag) else { return text.extend_from_slice(tag) };
+                // The link may spell the name in another way, so the name follows as text.
+                let name = escape_html(&entry.name);
+                if is_chosen(entry) {
+                    text.extend([tag, name.as_bytes()].concat());
+                }
+            }),
+            None => {}
+        }
+    }
+
+    /// Returns the excerpt, or `None` if the page is malformed or the excerpt too long.
+    pub fn finish(mut self) -> Option<Vec<u8>> {
+        if let Some(Scanner::Json(splitter)) = self.scanner {
+            if !splitter.finish() {
+                return None;
+            }
+            self.text.push(b'}');
+        }
+        (self.text.len() <= MAX_EXCERPT_BYTES).then_some(self.text)
+    }
+}
+
+/// Appends a member of an object, or an element of an array, with a comma before it unless it is the first.
+fn append_json(text: &mut Vec<u8>, name: Option<&str>, value: &[u8]) {
+    if !matches!(text.last(), Some(b'{' | b'[')) {
+        text.push(b',');
+    }
+    if let Some(name) = name {
+        text.extend_from_slice(format!("{}:", json!(name)).as_bytes());
+    }
+    text.extend_from_slice(value);
+}
+
+fn append_piece(text: &mut Vec<u8>, piece: JsonPiece<'_>) {
+    match piece {
+        JsonPiece::Scalar { name, value } => append_json(text, Some(name), value),
+        JsonPiece::Open { name, is_array } => {
+            append_json(text, Some(name), if is_array { b"[]" } else { b"{}" });
+        }
+        JsonPiece::Item { name, value, .. } => {
+            let closing_bracket = text.pop();
+            append_json(text, name, value);
+            text.extend(closing_bracket);
+        }
+        JsonPiece::Close { .. } => {}
+    }
+}
+
+fn json_entry(kind: RecordKind, piece: JsonPiece<'_>) -> Option<PageEntry<'_>> {
+    let JsonPiece::Item { parent, name, value: text } = piece else { return None };
+    match (kind, parent, name) {
+        (RecordKind::Npm, "versions", Some(name)) => {
+            let NpmVersion { dist } = serde_json::from_slice(text).ok()?;
+            Some(PageEntry { name: name.to_owned(), link: dist.tarball, text })
+        }
+        (RecordKind::PyPi, "files", None) => {
+            let PythonFile { url, filename } = serde_json::from_slice(text).ok()?;
+            let name = filename.filter(|name| !name.is_empty());
+            Some(PageEntry {
+                name: name.unwrap_or_else(|| file_name_of_url(&url)),
+                link: url,
+                text,
+            })
+        }
+        _ => None,
+    }
+}
+
+fn html_entry(tag: &[u8]) -> Option<PageEntry<'_>> {
+    let link = attribute(tag, "href")?.split('#').next()?.to_owned();
+    let name = file_name_of_url(&link);
+    (is_anchor(tag) && !name.is_empty()).then_some(PageEntry { name, link, text: tag })
+}
