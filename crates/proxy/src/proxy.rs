@@ -234,7 +234,12 @@ impl Proxy {
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
             match request.preset() {
-                Some(preset) => self.mirrors.serve(request, preset, StepSource::Origin).await,
+                Some(preset) => {
+                    let mut response =
+                        self.mirrors.serve(request, preset, StepSource::Origin).await?;
+                    self.mirrors.present(request, &mut response).await?;
+                    Ok(response)
+                }
                 None => self.cache.bypass(request, forward_reason, extensions).await,
             }
         })
@@ -441,7 +446,8 @@ impl Proxy {
                 ProxyCall::Stripes => {
                     let store = &self.store;
                     let room_bytes = store.max_storable_bytes();
-                    Ok(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
+                    let slice_len = store.slice_len();
+                    Ok(json!(StripeOffer { slice_len, room_bytes, decodes_gzip: true }))
                 }
                 ProxyCall::Certificate => return None,
                 ProxyCall::Revoke(keys) => match serde_json::from_value(keys) {

@@ -252,6 +252,14 @@ impl OriginFallback {
         if let Some(codings) = self.head.selecting().remove(ACCEPT_ENCODING) {
             headers.insert(ACCEPT_ENCODING, codings);
         }
+        // A document must go on in the coding in which it began.
+        if self.request.is_document_step() {
+            let coding = self.head.headers().get(CONTENT_ENCODING).cloned();
+            headers.insert(
+                ACCEPT_ENCODING,
+                coding.unwrap_or(http::HeaderValue::from_static("identity")),
+            );
+        }
         match strategy {
             ResumeStrategy::RemainingRange => {
                 headers.insert(RANGE, range_header(range));

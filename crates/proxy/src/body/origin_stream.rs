@@ -173,7 +173,7 @@ impl OriginStream {
             request.origin_headers(),
             times,
         );
-        if !stored_head.has_safe_validator() {
+        if !request.trusts_validator(&stored_head) {
             // Resuming without a safe validator needs a checksum. Compute one only for a body relayed by another member, because that
             // member's failure must not abort a download that the origin would have completed.
             if owner.is_none() {
@@ -357,7 +357,7 @@ impl OriginStream {
     ) -> Result<(), OriginError> {
         let fallback = self.fallback.as_mut().ok_or(OriginError::Replaced)?;
         let BodyProgress { start: first_offset, remaining, checksum } = &mut self.progress;
-        let resume_offset = match (fallback.head.has_safe_validator(), &checksum) {
+        let resume_offset = match (fallback.request.trusts_validator(&fallback.head), &checksum) {
             _ if hasher.is_some() => *first_offset,
             (true, _) => remaining.start,
             (false, Some(_)) => *first_offset,

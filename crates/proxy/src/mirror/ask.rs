@@ -267,6 +267,7 @@ impl<'a> MirrorFetch<'a> {
             *response.headers_mut() = request_etag.map(|etag| (ETAG, etag)).into_iter().collect();
             return Ok(response);
         }
+        let resumed_coding = request_headers.get(ACCEPT_ENCODING).cloned();
         self.prepare(&mut request_headers);
         let mut call = ServiceCall::new(self.mirrors, self.request, self.mirror_request);
         call.revalidates_name = matches!(step, MirrorStep::Name) && request_etag.is_some();
@@ -316,10 +317,17 @@ impl<'a> MirrorFetch<'a> {
         let FollowedResponse { mut response, url, .. } = followed;
         *response.headers_mut() = stored_headers;
         match (step, resource.form) {
-            (_, StorageForm::Document(rewrite)) => {
-                document::receive(self.request, rewrite, request_etag, url, response)
-                    .map_err(IndexReadError::Error)
-            }
+            (_, StorageForm::Document(rewrite)) => document::receive(
+                self.mirrors,
+                self.request,
+                rewrite,
+                request_etag,
+                resumed_coding,
+                url,
+                response,
+            )
+            .await
+            .map_err(IndexReadError::Error),
             (MirrorStep::Name, _) => Ok(to_name_entry(response)),
             _ => self.check_empty(&method, response).map_err(IndexReadError::Error),
         }

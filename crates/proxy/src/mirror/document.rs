@@ -1,21 +1,21 @@
-//! Decodes and rewrites a document as it arrives from the origin.
-use std::sync::Arc;
-
-use futures_util::{StreamExt as _, stream};
+//! Rewrites and compresses a document as it arrives from the origin.
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG,
     IF_NONE_MATCH, IF_RANGE, RANGE,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
-use straightway_caching::resolve_reference;
-use straightway_mirrors::{DocumentFilter, LinkMap, Rewrite, Rewriter};
+use straightway_mirrors::{DocumentFilter, Rewrite, Rewriter};
 
-use crate::body::delivery::stream::Delivery;
+use super::coding::{MIN_COMPRESSED_BYTES, label_gzip};
+use super::links::link_map;
+use super::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::route::Route;
-use crate::upstream::{OriginBody, OriginError};
+use crate::request::mirrored::parse_header;
+use crate::upstream::{BodyFilter, OriginBody, OriginError};
 
+/// A shorter gzip is stored as text, which then has about [`MIN_COMPRESSED_BYTES`].
+const MIN_GZIP_BYTES: usize = 256;
 /// The bytes to percent-encode when the origin's `ETag` is embedded in the node's own `ETag`.
 const ETAG_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',').add(b'\\');
 
@@ -23,7 +23,7 @@ const ETAG_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b
 /// `If-None-Match`.
 pub(super) fn prepare(headers: &mut HeaderMap) {
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
-    // Always request the whole document. A resumed transfer uses offsets in the decompressed and rewritten text, which do not match the
+    // Always request the whole document. A resumed transfer uses offsets in the stored form, which may not match the
     // origin's bytes.
     headers.remove(RANGE);
     headers.remove(IF_RANGE);
@@ -34,13 +34,15 @@ pub(super) fn prepare(headers: &mut HeaderMap) {
     }
 }
 
-/// Converts the origin's response into its stored form by decompressing it and rewriting its links. `url` is the response's final URL.
+/// Converts the origin's response into its stored form by rewriting its links and compressing it. `url` is the response's final URL.
 /// `request_etag` is the request's original `If-None-Match` value, before [`prepare`] changed it. A 304 response gets that value as its
-/// `ETag`.
-pub(super) fn receive(
+/// `ETag`. `resumed_coding` is the coding of the body that this response is to continue.
+pub(super) async fn receive(
+    mirrors: &MirrorService,
     request: &ProxyRequest,
     rewrite: Option<Rewrite>,
     request_etag: Option<HeaderValue>,
+    resumed_coding: Option<HeaderValue>,
     url: Uri,
     response: Response<OriginBody>,
 ) -> Result<Response<OriginBody>, OriginError> {
@@ -67,44 +69,26 @@ pub(super) fn receive(
         Rewriter::new(rewrite, content_type.unwrap_or_default(), link_map(request, rewrite, url))
             .skip_files_above(request.route.xet_threshold())
     });
-    if !is_gzip && rewriter.is_none() {
-        return Ok(Response::from_parts(head, body));
+    let min_bytes = if is_gzip { MIN_GZIP_BYTES } else { MIN_COMPRESSED_BYTES };
+    let is_long =
+        parse_header::<usize>(headers, &CONTENT_LENGTH).is_none_or(|len| len >= min_bytes);
+    let to_gzip = match resumed_coding {
+        _ if head.status != StatusCode::OK => false,
+        Some(coding) => coding == "gzip",
+        None => is_long && mirrors.may_store_gzip().await,
+    };
+    let filter = match (is_gzip, rewriter, to_gzip) {
+        (false, None, false) => return Ok(Response::from_parts(head, body)),
+        (true, None, true) => BodyFilter::checking_gzip(),
+        (_, rewriter, true) => DocumentFilter::new(is_gzip, rewriter).compressed().into(),
+        (_, rewriter, false) => DocumentFilter::new(is_gzip, rewriter).into(),
+    };
+    if to_gzip {
+        label_gzip(headers);
     }
+    // Also for unchanged bytes, because a reader that knows the length would stop before the filter's last check.
     headers.remove(CONTENT_LENGTH);
-    Ok(Response::from_parts(head, body.filtered(DocumentFilter::new(is_gzip, rewriter))))
-}
-
-pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
-    let route: Arc<Route> = request.route.clone();
-    let node_url = if rewrite.emits_absolute_urls() { request.node_url() } else { String::new() };
-    if let Rewrite::Fixed(_, path) = rewrite {
-        return Box::new(move |_| Some(format!("{node_url}{}{path}", route.settings.path)));
-    }
-    Box::new(move |link| {
-        let fragment = link.find('#').map_or("", |index| &link[index..]);
-        let path = route.path_for_client(&resolve_reference(&url, link.as_bytes())?)?;
-        Some(format!("{node_url}{path}{fragment}"))
-    })
-}
-
-/// Wraps `body` in a stream that applies `rewriter` to each chunk.
-pub(super) fn rewrite_body(body: Delivery, rewriter: Rewriter) -> Delivery {
-    let state = Some((body, rewriter));
-    let chunks = stream::try_unfold(state, |state| async move {
-        let Some((mut body, mut rewriter)) = state else { return Ok(None) };
-        let mut out = Vec::new();
-        while let Some(bytes) = body.next().await {
-            rewriter.push(&bytes?, &mut out);
-            // Yield regularly, so that a long document does not delay the thread's other clients.
-            tokio::task::coop::consume_budget().await;
-            if !out.is_empty() {
-                return Ok(Some((out.into(), Some((body, rewriter)))));
-            }
-        }
-        rewriter.finish(&mut out);
-        Ok((!out.is_empty()).then(|| (out.into(), None)))
-    });
-    Delivery::from_stream(chunks, None)
+    Ok(Response::from_parts(head, body.filtered(filter)))
 }
 
 /// The `ETag` for a body that the node has changed. It is weak, and contains the origin's `ETag`.

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_LENGTH};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{HubQuery, HubRepository, HubRequest, ListingScanner};
@@ -87,6 +87,7 @@ impl MirrorService {
         };
         // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
         request.client.takes_mapped = false;
+        request.headers.remove(ACCEPT_ENCODING);
         let ProxyResponse { head, body, result } =
             self.serve_client(&Arc::new(request), preset).await?;
         // In a bucket, a folder that does not exist is empty. The root must exist, and so must a later page, which is no `Tree`.

@@ -186,6 +186,8 @@ async fn search(
     // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
     let is_unconfirmed = served == ProxyCacheOutcome::Stale
         || served == ProxyCacheOutcome::Revalidated && !response.head.headers().contains_key(ETAG);
+    let mut response = response;
+    super::coding::decode(&mut response);
     if let Some(mut body) = response.body.into_delivery().filter(|_| status == StatusCode::OK) {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);

@@ -1,7 +1,7 @@
 //! Mirrors: routes that use a preset to understand the protocol of their service.
 //!
 //! Mirror code runs both before and after the cache. [`visit`] turns a client's request into one or two ordinary cache requests. On a miss,
-//! [`ask`] acts as a well-behaved origin: its responses have no redirects, login challenges or compression, and state a lifetime. So
+//! [`ask`] acts as a well-behaved origin: its responses have no redirects or login challenges, and state a lifetime. So
 //! request collapsing, slices, stale responses and clustering work as for any route.
 //!
 //! ```text
@@ -16,12 +16,13 @@
 //!
 //! Each network thread remembers its recent responses ([`hot`]), so a repeated request skips these steps.
 //!
-//! A document's links are rewritten before it is stored (`document.rs`), so a hit copies nothing unless the client uses a different public
-//! address (`public_links.rs`). `learn.rs` prefetches the file lists and names needed during an outage. `visit/substitutes.rs` builds
+//! A document is rewritten and compressed before it is stored (`document.rs`), so a hit copies nothing unless the client needs text or
+//! public links (`present.rs`). `learn.rs` prefetches the file lists and names needed during an outage. `visit/substitutes.rs` builds
 //! fallback responses from these and from artifact records (`recorded.rs`). Fallbacks use the client's own cache keys (`reader.rs`), so
 //! they expose nothing that the client could not request itself.
 mod ask;
 mod centre_probe;
+pub(crate) mod coding;
 pub(crate) mod commit_pins;
 mod document;
 pub(crate) mod document_reader;
@@ -44,6 +45,7 @@ mod member_links;
 pub(crate) mod page_spans;
 mod paths_info;
 mod permit;
+mod present;
 pub(crate) mod public_links;
 pub(crate) mod pulls;
 pub(crate) mod query;

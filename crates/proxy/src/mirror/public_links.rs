@@ -1,59 +1,24 @@
-//! Rewrites a response's links to the public address through which the client reached the node. This is the last step before sending.
+//! Rewrites a response's links to the public address through which the client reached the node.
 //!
 //! The public address never appears in stored responses, or in requests between members or from the node itself. So one stored page serves
 //! every public path prefix.
 use std::sync::Arc;
 
-use futures_util::StreamExt as _;
 use http::header::{
-    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, VARY,
-    WWW_AUTHENTICATE,
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, VARY, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use straightway_mirrors::Rewriter;
 
-use super::document::rewrite_body;
+use super::coding::{is_gzip, recode};
 use super::fields::map_links;
-use crate::cache::response::{ProxyBody, ProxyResponse};
-use crate::error::ProxyError;
+use crate::cache::response::ProxyResponse;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 
 /// Marks a response whose links already use the node's public address, so that they are not rewritten twice.
 #[derive(Clone)]
 struct HasPublicLinks;
-
-/// Marks a response whose bytes differ from its stored body only in their links.
-#[derive(Clone)]
-pub(super) struct RewrittenFromStore;
-
-/// Rewrites the links in `response` to the node's public address. If the page is stored or generated and has at most `max_bytes`, the
-/// result is buffered instead of streamed. This thread can then reuse it for later requests.
-pub(super) async fn use_public_links_buffered(
-    response: &mut ProxyResponse,
-    request: &ProxyRequest,
-    max_bytes: usize,
-) -> Result<(), ProxyError> {
-    let is_stored = matches!(response.body, ProxyBody::Stored(_));
-    let is_short = match &response.body {
-        ProxyBody::Stored(body) => body.range.end - body.range.start <= max_bytes as u64,
-        ProxyBody::Bytes(bytes) => bytes.len() <= max_bytes,
-        _ => false,
-    };
-    use_public_links(response, request);
-    if is_short && let ProxyBody::Stream(chunks) = &mut response.body {
-        let mut page = Vec::new();
-        while let Some(chunk) = chunks.next().await {
-            page.extend_from_slice(&chunk?);
-        }
-        response.head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(page.len()));
-        response.body = ProxyBody::Bytes(page.into_boxed_slice().into());
-        if is_stored {
-            response.head.extensions_mut().insert(RewrittenFromStore);
-        }
-    }
-    Ok(())
-}
 
 /// Rewrites the links in `response` to the public address through which the client reached the node. Does nothing if there is no such
 /// address, or if the links were already rewritten.
@@ -85,9 +50,8 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
             links.map(location).filter(|_| lacks_prefix)
         });
     }
-    let is_text = matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
-        && !headers.contains_key(CONTENT_ENCODING);
-    let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
+    let is_page = matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED);
+    let Some(rewrite) = request.public_rewrite().filter(|_| is_page) else { return };
     map_header(headers, &ETAG, |stored_etag| public_url.public_etag(stored_etag));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
@@ -97,9 +61,8 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let map = Box::new(move |link: &str| links.map(link));
     let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);
-    if let Some(body) = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery() {
-        response.body = ProxyBody::Stream(rewrite_body(body, rewriter));
-    }
+    let to_gzip = is_gzip(headers) && request.accepts_gzip();
+    recode(response, Some(rewriter), to_gzip);
 }
 
 /// Rewrites the links of one route to the public address through which the client reached the node.

@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use thiserror::Error;
 
 use super::fields::{is_outage, stale_seconds};
-use super::keys;
 use super::service::MirrorService;
 use super::steps::StepSource;
+use super::{coding, keys};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
@@ -51,8 +51,6 @@ pub(super) enum ReadFailure {
     Status(StatusCode),
     #[error("the reading takes too long")]
     TimedOut,
-    #[error("the body cannot be hashed")]
-    Hashing(#[source] std::io::Error),
     #[error(transparent)]
     Proxy(#[from] ProxyError),
 }
@@ -217,15 +215,16 @@ impl<'a> MirrorReader<'a> {
     }
 }
 
-/// Passes each chunk of the response body to `on_chunk`. Fails if the body exceeds `limit` bytes.
+/// Passes each chunk of the response's text to `on_chunk`, however it is stored. Fails if the text exceeds `limit` bytes.
 pub(super) async fn read_body(
-    response: ProxyResponse,
+    mut response: ProxyResponse,
     limit: usize,
     mut on_chunk: impl FnMut(&[u8]),
 ) -> Result<(), ReadFailure> {
     if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(limit) {
         return Err(ReadFailure::TooLong);
     }
+    coding::decode(&mut response);
     let Some(mut body) = response.body.into_delivery() else { return Ok(()) };
     let mut remaining = limit;
     while let Some(bytes) = body.next().await {

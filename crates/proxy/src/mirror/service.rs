@@ -2,6 +2,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use straightway_cache::Purge;
 
 use super::document_reader::DocumentReader;
@@ -15,7 +16,7 @@ use super::recent::{ResultCaches, ReusePolicy, StoredRevision};
 use super::redirects::RedirectCache;
 use super::revoked::RevocationDetector;
 use super::served::IndexVersionTracker;
-use super::tables::Tables;
+use super::tables::{TableCache, Tables};
 use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
 use crate::clock::now_ms;
@@ -41,6 +42,8 @@ pub(crate) struct MirrorService {
     pub(crate) pulls: PullTable,
     pub(super) recent_results: ResultCaches,
     pub(super) tables: Tables,
+    /// Compressed pages with the links of a public address.
+    pub(super) public_pages: TableCache<Bytes, { 48 << 20 }>,
     pub(super) tokens: TokenCache,
     pub(super) denials: RevocationDetector,
     pub(super) document_reader: DocumentReader,
@@ -66,6 +69,7 @@ impl MirrorService {
             pulls: PullTable::default(),
             recent_results: ResultCaches::default(),
             tables: Tables::default(),
+            public_pages: TableCache::default(),
             tokens: TokenCache::default(),
             early_bodies: EarlyBodies::default(),
             hub_facts: HubFacts { started_ms: now_ms(), ..HubFacts::default() },
@@ -87,6 +91,12 @@ impl MirrorService {
     /// The cluster that this node is a member of.
     pub(super) fn members(&self) -> Option<&Peers> {
         self.origins.members.as_ref()
+    }
+
+    /// Whether documents may be stored compressed. An earlier release would send such a replica to clients that do not accept gzip.
+    pub(super) async fn may_store_gzip(&self) -> bool {
+        let Some(members) = self.members() else { return true };
+        Box::pin(members.all_decode_gzip()).await
     }
 
     /// Returns a version number that changes whenever this node's cached responses change, or `None` if a disk is unresponsive.

@@ -440,8 +440,7 @@ impl MirrorService {
             PathAction::AdvertiseAuth | PathAction::RefreshIndexedFiles => return Ok(None),
         };
         let mut response = self.fetch_index(client_request, credentials, &page, rule).await?;
-        let body = std::mem::replace(&mut response.body, ProxyBody::Empty);
-        let document = collect(body).await?;
+        let document = take_text(&mut response).await?;
         let headers = response.head.headers_mut();
         let text = if duty == PathAction::ComputeChecksum {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
@@ -535,9 +534,10 @@ fn internal_request(
 
 /// Streams the body of `index` through `search`, and returns the file's entry if the index lists it.
 async fn find_entry(
-    index: ProxyResponse,
+    mut index: ProxyResponse,
     mut search: Box<dyn Search>,
 ) -> Result<Option<IndexEntry>, ReadFailure> {
+    super::coding::decode(&mut index);
     if let Some(mut body) = index.body.into_delivery() {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);
@@ -548,7 +548,9 @@ async fn find_entry(
     Ok(search.finish(&mut entry).then_some(entry))
 }
 
-async fn collect(body: ProxyBody) -> Result<Vec<u8>, ReadFailure> {
+async fn take_text(index: &mut ProxyResponse) -> Result<Vec<u8>, ReadFailure> {
+    super::coding::decode(index);
+    let body = std::mem::replace(&mut index.body, ProxyBody::Empty);
     let mut body = body.into_delivery().ok_or(ReadFailure::Unavailable)?;
     let mut buffer = Vec::new();
     while let Some(bytes) = body.next().await {

@@ -24,10 +24,9 @@ use self::passed::BypassHandler;
 use self::response::{as_client, finish, local_response};
 use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
-use super::hot::{MAX_GENERATED_PAGE_BYTES, MirrorHit, ResponseDependencies};
+use super::hot::{MirrorHit, ResponseDependencies};
 use super::keys::{self, select_headers};
 use super::member_links::answer_with_link;
-use super::public_links::use_public_links_buffered;
 use super::pulls::Pull;
 use super::reader::MirrorReader;
 use super::recorded::RecordReader;
@@ -74,17 +73,8 @@ impl MirrorService {
     ) -> MirrorResult {
         let counters = self.node_change_counts();
         let mut response = self.serve(request, preset, StepSource::Cache).await?;
+        self.present(request, &mut response).await?;
         if let Some(counters) = counters {
-            if request.client.public_url.is_some()
-                && ResponseDependencies::get_mut(&mut response).is_some()
-            {
-                Box::pin(use_public_links_buffered(
-                    &mut response,
-                    request,
-                    MAX_GENERATED_PAGE_BYTES,
-                ))
-                .await?;
-            }
             self.insert_hot(request, counters, &mut response);
         }
         Ok(response)

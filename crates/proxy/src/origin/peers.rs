@@ -15,8 +15,8 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 use crate::bounded_table::BoundedTable;
@@ -57,6 +57,9 @@ const PURGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// during the wait.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How often the members are asked whether they are upgraded, until all are.
+const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Timeout for requesting a member's TLS certificate ([`ProxyCall::Certificate`]). It is short enough for two attempts within the connect
 /// timeout.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,6 +83,9 @@ pub(crate) struct StripeOffer {
     pub(crate) slice_len: u64,
     /// The maximum number of bytes of one body that the member can store.
     pub(crate) room_bytes: u64,
+    /// Whether the member decodes a mirror's compressed documents for the clients that need it.
+    #[serde(default)]
+    pub(crate) decodes_gzip: bool,
 }
 
 /// The proxy's view of its cluster: finds the owners of responses, calls other members and tracks purges.
@@ -96,6 +102,8 @@ pub(crate) struct Peers {
     former_owner_misses: AtomicU64,
     /// The members whose first connection has been established or has timed out, so that requests no longer wait for it.
     contacted_members: BoundedTable<(), 1024>,
+    /// The last result of [`Self::all_decode_gzip`], and its time.
+    gzip_support: Mutex<Option<(bool, Instant)>>,
 }
 
 impl Peers {
@@ -109,6 +117,7 @@ impl Peers {
             removal_permits,
             former_owner_misses: AtomicU64::default(),
             contacted_members: BoundedTable::default(),
+            gzip_support: Mutex::default(),
         }
     }
 
@@ -230,6 +239,22 @@ impl Peers {
         // `None` sorts before `Some`, so one missing offer makes the minimum `None`.
         let min_capacity = offers.into_iter().map(offered_bytes).min()??;
         Some((member_count, min_capacity))
+    }
+
+    /// Whether all members have stated [`StripeOffer::decodes_gzip`]. Once true, it stays so while members are away.
+    pub(crate) async fn all_decode_gzip(&self) -> bool {
+        let mut support = self.gzip_support.lock().await;
+        match *support {
+            Some((true, _)) => true,
+            Some((false, asked_at)) if asked_at.elapsed() < UPGRADE_CHECK_INTERVAL => false,
+            _ if self.has_unreachable_member() => false,
+            _ => {
+                let mut offers = self.collect_offers().await.into_iter();
+                let all_decode = offers.all(|offer| offer.is_some_and(|offer| offer.decodes_gzip));
+                *support = Some((all_decode, Instant::now()));
+                all_decode
+            }
+        }
     }
 
     /// Asks every other reachable member for its [`StripeOffer`]. An element is `None` if that member made no offer in time.

@@ -2,8 +2,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use http::StatusCode;
 use http::header::{ETAG, LINK};
+use http::{HeaderMap, StatusCode};
 use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, HubRequest, find_preset};
 
@@ -12,6 +12,8 @@ use super::question::{
     StoredKey,
 };
 use crate::key::{KeyForm, ResponseKey};
+use crate::logged::LoggedResult as _;
+use crate::mirror::coding::{decode_start, is_gzip};
 use crate::mirror::keys::body_key;
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
@@ -22,7 +24,7 @@ use crate::store::responses::{ResponseStore, now};
 /// Maximum number of cache keys in the response to one inventory query. This bounds memory, because each key takes about 200 bytes.
 const MAX_KEYS: usize = 4_000_000;
 /// Maximum size of a body that [`Probe::Document`] reads.
-const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
+const MAX_DOCUMENT_BYTES: usize = 8 << 20;
 /// A query response is cut short once the documents in it total this many bytes.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
@@ -182,8 +184,9 @@ impl LocalCache {
         // The cache remembers only recent evictions, and forgets them on restart. So also assume an eviction if the cache has been full and
         // a name entry points to a missing body.
         let is_orphan = has_been_full && matches!(probe, Probe::Body { is_named: true, .. });
-        let found =
-            store.inspect(key, max_len).filter(|(entry, _)| entry.head.status() == StatusCode::OK);
+        let found = store
+            .inspect(key, max_len as u64)
+            .filter(|(entry, _)| entry.head.status() == StatusCode::OK);
         let Some((entry, body)) = found else {
             let was_evicted = store.was_evicted(key) || is_orphan && !store.may_contain(key);
             return ProbeResult { was_evicted, ..ProbeResult::default() };
@@ -200,7 +203,7 @@ impl LocalCache {
                 digest: parse_header(headers, &DIGEST_HEADER),
                 commit: HubRequest::commit_of(headers).map(str::to_owned),
                 link: parse_header(headers, &LINK),
-                text: body.and_then(|body| String::from_utf8(body.into()).ok()),
+                text: body.and_then(|body| text_of(headers, body.into())),
             })
         });
         let is_name = ResponseKey::parse(key).form == KeyForm::Name;
@@ -210,6 +213,13 @@ impl LocalCache {
         let was_evicted = has_evicted_slices || is_orphan;
         ProbeResult { is_found: true, len, stored_bytes, was_evicted, head, slices }
     }
+}
+
+fn text_of(headers: &HeaderMap, mut body: Vec<u8>) -> Option<String> {
+    if is_gzip(headers) {
+        body = decode_start(&body, MAX_DOCUMENT_BYTES).ok_or_log("a page cannot be decoded")?;
+    }
+    String::from_utf8(body).ok().filter(|text| text.len() <= MAX_DOCUMENT_BYTES)
 }
 
 /// Returns the route's host and path, which identify it on all cluster members.

@@ -1,7 +1,7 @@
 //! The state of a mirror's cache requests, and the internal headers that describe cached files.
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, ETAG};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, ETAG};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use straightway_mirrors::{Digest, FreshnessClass, Hasher, IndexEntry, Resource, StorageForm};
 use tokio::sync::OnceCell;
@@ -194,6 +194,10 @@ impl MirrorRequest {
             }
         };
         headers.insert(STEP_HEADER, HeaderValue::from_static(step));
+        // An earlier release omits this, and so gets text.
+        if matches!(self.form(), StorageForm::Document(_)) {
+            headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("gzip"));
+        }
         if let Some(Ok(listing)) = self.located.listing.as_ref().map(serde_json::to_string) {
             set_header(headers, LISTING_HEADER, listing);
         }

@@ -1,5 +1,6 @@
 //! [`ProxyRequest`]: a client's request, and its conversion into an origin request.
 mod client;
+pub(crate) mod coding;
 pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
@@ -163,7 +164,7 @@ impl ProxyRequest {
         } else {
             Uri::try_from(&*route.url_of(&target.key)).unwrap_or(uri)
         };
-        let mut request = Self {
+        Self {
             route,
             target,
             original,
@@ -181,9 +182,7 @@ impl ProxyRequest {
             origin: None,
             last_redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
-        };
-        request.prepare_public_rewrite();
-        request
+        }
     }
 
     /// The route that handles the request.

@@ -8,12 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use straightway_mirrors::DocumentFilter;
 use tokio::time::{Instant, Sleep};
 
 use super::connection::TakenSocket;
 use super::error::OriginError;
-use super::filtered::FilteredBody;
+use super::filtered::BodyFilter;
 use super::folder::FileBody;
 use super::pool::PooledConnection;
 use crate::upstream::counters::OriginCounter;
@@ -33,7 +32,7 @@ pub(super) enum BodySource {
     /// A connection to a server. Boxed, because a response is moved through many calls.
     Server(Box<ServerBody>),
     Folder(FileBody),
-    Filtered(Box<FilteredBody<OriginBody>>),
+    Filtered(Box<OriginBody>, Box<BodyFilter>),
     /// Bytes that the node already has. They are taken when they are read.
     Memory(Bytes),
 }
@@ -91,15 +90,15 @@ impl OriginBody {
     }
 
     /// Wraps the body in `filter`. The origin's statistics count the unfiltered bytes.
-    pub(crate) fn filtered(self, filter: DocumentFilter) -> Self {
-        Self::new(BodySource::Filtered(Box::new(FilteredBody::new(self, filter))), Arc::default())
+    pub(crate) fn filtered(self, filter: impl Into<BodyFilter>) -> Self {
+        Self::new(BodySource::Filtered(Box::new(self), Box::new(filter.into())), Arc::default())
     }
 
     /// Whether the end of the body can be distinguished from a broken connection.
     pub fn can_detect_truncation(&self) -> bool {
         match &self.source {
             BodySource::Server(body) => body.can_detect_truncation,
-            BodySource::Filtered(filtered) => filtered.body.can_detect_truncation(),
+            BodySource::Filtered(body, _) => body.can_detect_truncation(),
             BodySource::Folder(_) | BodySource::Memory(_) => true,
         }
     }
@@ -262,8 +261,12 @@ impl Body for OriginBody {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 frame.map(|frame| frame.map_err(|error| OriginError::Broken(error.into())))
             }
-            BodySource::Filtered(body) => {
-                ready!(body.poll_next(cx)).transpose().map(|bytes| bytes.map(Frame::data))
+            BodySource::Filtered(body, filter) => {
+                let chunk = filter.poll_next(cx, |cx| {
+                    let frame = Pin::new(&mut **body).poll_frame(cx);
+                    frame.map_ok(|frame| frame.into_data().unwrap_or_default())
+                });
+                ready!(chunk.map_ok(Frame::data))
             }
             BodySource::Memory(bytes) => {
                 (!bytes.is_empty()).then(|| Ok(Frame::data(std::mem::take(bytes))))
@@ -285,7 +288,7 @@ impl Body for OriginBody {
         match &self.source {
             BodySource::Server(body) => body.incoming.is_end_stream(),
             BodySource::Folder(body) => body.is_end_stream(),
-            BodySource::Filtered(_) => false,
+            BodySource::Filtered(..) => false,
             BodySource::Memory(bytes) => bytes.is_empty(),
         }
     }
@@ -294,7 +297,7 @@ impl Body for OriginBody {
         match &self.source {
             BodySource::Server(body) => body.incoming.size_hint(),
             BodySource::Folder(body) => body.size_hint(),
-            BodySource::Filtered(_) => SizeHint::default(),
+            BodySource::Filtered(..) => SizeHint::default(),
             BodySource::Memory(bytes) => SizeHint::with_exact(bytes.len() as u64),
         }
     }

@@ -1,45 +1,63 @@
-//! Transforms a document's body, as it is read, into the form that a mirror stores.
-use std::pin::Pin;
+//! Passes a document's body through a [`DocumentFilter`] as it is read.
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, Bytes};
-use http_body::Body;
+use bytes::Bytes;
 use straightway_mirrors::DocumentFilter;
+use tokio::task::coop;
 
 use super::error::OriginError;
 
-/// A response body that is transformed by a [`DocumentFilter`] as it is read.
+/// What one step costs of a task's budget of 128. So the thread's other clients get their turn after about 256 KiB of text.
+const BUDGET_PER_STEP: usize = 16;
+
+/// Drives a [`DocumentFilter`] with the chunks of a body.
 #[derive(Debug)]
-pub(super) struct FilteredBody<B> {
-    pub(super) body: B,
+pub(crate) struct BodyFilter {
     /// The filter, or `None` once the input has ended.
     filter: Option<DocumentFilter>,
     pending_input: Bytes,
+    yields_input: bool,
 }
 
-impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> FilteredBody<B> {
-    pub(super) fn new(body: B, filter: DocumentFilter) -> Self {
-        Self { body, filter: Some(filter), pending_input: Bytes::new() }
+impl BodyFilter {
+    /// Yields gzip unchanged, but fails if it is truncated, damaged or too long.
+    pub(crate) fn checking_gzip() -> Self {
+        Self { yields_input: true, ..DocumentFilter::new(true, None).into() }
     }
 
     /// Polls for the next filtered chunk. Chunks stay small however much the input expands.
-    pub(super) fn poll_next(
+    pub(crate) fn poll_next<E: From<OriginError>>(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Option<Bytes>, OriginError>> {
+        mut poll_input: impl FnMut(&mut Context<'_>) -> Poll<Option<Result<Bytes, E>>>,
+    ) -> Poll<Option<Result<Bytes, E>>> {
         let to_origin_error = |error| OriginError::ResponseRejected(Box::new(error));
         let mut out = Vec::new();
         while let Some(filter) = self.filter.as_mut().filter(|_| out.is_empty()) {
             if !self.pending_input.is_empty() {
-                let consumed =
-                    filter.step(&self.pending_input, &mut out).map_err(to_origin_error)?;
-                self.pending_input.advance(consumed);
-            } else if let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-                self.pending_input = frame?.into_data().unwrap_or_default();
+                for _ in 0..BUDGET_PER_STEP {
+                    ready!(coop::poll_proceed(cx)).made_progress();
+                }
+                let len = filter.step(&self.pending_input, &mut out).map_err(to_origin_error)?;
+                let consumed = self.pending_input.split_to(len);
+                if self.yields_input && !consumed.is_empty() {
+                    return Poll::Ready(Some(Ok(consumed)));
+                }
+            } else if let Some(chunk) = ready!(poll_input(cx)) {
+                self.pending_input = chunk?;
             } else if let Some(filter) = self.filter.take() {
                 filter.finish(&mut out).map_err(to_origin_error)?;
             }
+            if self.yields_input {
+                out.clear();
+            }
         }
-        Poll::Ready(Ok((!out.is_empty()).then(|| out.into())))
+        Poll::Ready((!out.is_empty()).then(|| Ok(out.into())))
+    }
+}
+
+impl From<DocumentFilter> for BodyFilter {
+    fn from(filter: DocumentFilter) -> Self {
+        Self { filter: Some(filter), pending_input: Bytes::new(), yields_input: false }
     }
 }

@@ -43,6 +43,7 @@ pub use body::OriginBody;
 pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
+pub(crate) use filtered::BodyFilter;
 pub(crate) use follow::{
     FollowedResponse, FromTokenService, RedirectCredentials, RequestedUrl, drain,
     into_head_response, refuses_first_byte, set_first_byte_range,

@@ -99,6 +99,9 @@ impl Node {
         parts.uri = uri;
         parts.headers = headers(&self.resource, number, &client);
         parts.headers.extend(self.tag_of_copy(number).map(|tag| (IF_NONE_MATCH, tag)));
+        if self.paths.is_some() && refuses_gzip(number) {
+            parts.headers.insert("accept-encoding", HeaderValue::from_static("gzip;q=0, *"));
+        }
         if let Some(url) = &info.public_url {
             parts.extensions.insert(url.clone());
         }
@@ -204,6 +207,11 @@ impl Node {
         self.recorder.tick();
         change(&mut self.recorder.history.lock().visits[number]);
     }
+}
+
+/// Whether the client of a mirror with this number needs text.
+pub(crate) fn refuses_gzip(number: usize) -> bool {
+    number % 3 == 1
 }
 
 /// The client's `Range`.

@@ -21,6 +21,7 @@ mod lists;
 mod load;
 mod members;
 mod mirror_clients;
+mod mirror_codings;
 mod mirror_links;
 mod mirror_refusals;
 mod mirror_s3;

@@ -134,7 +134,7 @@ impl DeliveryReader {
         sent_bytes: u64,
     ) -> Option<Self> {
         let entry = StoredResponse::from_object(object)?;
-        let lacks_checksum = sent_bytes > 0 && !entry.head.has_safe_validator();
+        let lacks_checksum = sent_bytes > 0 && !request.trusts_validator(&entry.head);
         let mut reader =
             Self::new(bodies, request, entry.head.clone(), CachedBody::Stored(entry), range);
         reader.lacks_checksum = lacks_checksum;
@@ -160,7 +160,7 @@ impl DeliveryReader {
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
         {
             self.progress.start_checksum(new_integrity_checksum);
-        } else if !self.fallback.head.has_safe_validator() {
+        } else if !self.fallback.request.trusts_validator(&self.fallback.head) {
             self.progress.start_checksum(new_checksum);
         }
     }
@@ -377,7 +377,7 @@ impl DeliveryReader {
             }
             DeliverySource::Shared { body, reader, base, wait_left, stays } => {
                 let Some(next) = read_shared(reader, wait_left).await else {
-                    if body.head.has_safe_validator() {
+                    if self.fallback.request.trusts_validator(&body.head) {
                         reader.overtake();
                         *wait_left = SLOW_READER_TIMEOUT;
                     } else {

@@ -24,7 +24,8 @@ pub(super) enum BodyReadMode {
 
 impl BodyReadMode {
     pub(super) fn choose(object: &Object, request: &ProxyRequest, has_checksum: bool) -> Self {
-        if !request.client.takes_mapped {
+        // This thread may decode or rewrite a document that is streamed.
+        if !request.client.takes_mapped || request.is_document_step() {
             Self::Copied
         } else if object.uses_frame_cache() {
             Self::Framed

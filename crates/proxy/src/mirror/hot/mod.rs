@@ -32,7 +32,6 @@ use straightway_caching::{CACHE_STATUS, Timestamp};
 
 pub(super) use self::basis::ResponseDependencies;
 use self::selector::{OwnedSelector, RequestSelector};
-use super::public_links::RewrittenFromStore;
 use super::pulls::Pull;
 use super::recent::StoredRevision;
 use super::served::ServedIndex;
@@ -55,6 +54,10 @@ pub(super) const MAX_GENERATED_PAGE_BYTES: usize = 256 << 10;
 thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotMirrorEntry>>> = const { RefCell::new(None) };
 }
+
+/// Marks a response whose bytes differ from its stored body only in their links or coding.
+#[derive(Clone)]
+pub(super) struct RewrittenFromStore;
 
 /// Accompanies a mirror response from a thread's table of recent responses ([`HotHit`]). Used to update the download statistics, and to
 /// fetch the rest of the body from the origin if necessary.
@@ -108,7 +111,7 @@ enum HotEntrySource {
 enum HotEntryBody {
     Stored(Known, Range<u64>),
     Generated(Bytes),
-    /// A stored page, and a copy whose links were rewritten to the client's public address.
+    /// A stored page, and a copy that was decoded or has the links of the client's public address.
     Rewritten(Known, Bytes),
 }
 

@@ -8,6 +8,7 @@ use http::{HeaderValue, Method, Uri};
 use crate::cache::hot::url_hash;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
+use crate::request::coding::accepts_gzip;
 
 /// The parts of a request that determine a mirror's response, used as the key in a thread's table of recent responses. `T` is a borrowed or
 /// owned byte string.
@@ -15,6 +16,7 @@ use crate::request::ProxyRequest;
 pub(super) struct RequestSelector<T> {
     is_head: bool,
     is_https: bool,
+    accepts_gzip: bool,
     host: T,
     public_url: Option<Arc<PublicUrl>>,
     target: T,
@@ -74,6 +76,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         let mut selector = Self {
             is_head: method == Method::HEAD,
             is_https,
+            accepts_gzip: false,
             host: host.as_bytes(),
             public_url: None,
             target: uri.path_and_query()?.as_str().as_bytes(),
@@ -87,6 +90,7 @@ impl<'a> RequestSelector<&'a [u8]> {
             let value_is = |text: &str| value.eq_ignore_ascii_case(text.as_bytes());
             match name.as_str() {
                 "accept" => selector.accept = selector.accept.or(Some(value)),
+                "accept-encoding" => selector.accepts_gzip = accepts_gzip(headers),
                 "authorization" => selector.authorization = Some(value),
                 "if-none-match" => selector.if_none_match = Some(value),
                 "if-modified-since" => selector.if_modified_since = Some(value),
@@ -122,6 +126,7 @@ impl<'a> RequestSelector<&'a [u8]> {
     pub(super) fn matches(&self, other: &OwnedSelector) -> bool {
         self.target == &*other.target
             && (self.is_head, self.is_https) == (other.is_head, other.is_https)
+            && self.accepts_gzip == other.accepts_gzip
             && self.host == &*other.host
             && self.public_url == other.public_url
             && self.accept == other.accept.as_deref()
@@ -134,6 +139,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         RequestSelector {
             is_head: self.is_head,
             is_https: self.is_https,
+            accepts_gzip: self.accepts_gzip,
             host: self.host.into(),
             public_url: self.public_url.clone(),
             target: self.target.into(),

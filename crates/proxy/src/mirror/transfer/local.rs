@@ -6,7 +6,7 @@ use http::header::{CACHE_CONTROL, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_cache::CacheError;
 use straightway_caching::{ResponseHead, Storable, Stored};
-use straightway_mirrors::{Digest, FreshnessClass};
+use straightway_mirrors::{Digest, DocumentFilter, FreshnessClass};
 
 use super::call::{ExpectedFile, FoundBody, HolderCall};
 use super::error::{TransferError, TransferStream};
@@ -14,8 +14,8 @@ use super::hashing::BodyHasher;
 use crate::body::delivery::stream::Delivery;
 use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
-use crate::mirror::fields;
 use crate::mirror::service::MirrorService;
+use crate::mirror::{coding, fields};
 use crate::reason::too_large::recommended_cache_size;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST_HEADER, IMPORTED_HEADER, MirrorStep, SharedBodyId};
@@ -88,14 +88,25 @@ pub(super) async fn run(
         }
     };
     let Some(entry) = found_entry else { return Ok(None) };
+    let until_error = |bytes: Delivery| {
+        bytes.scan((), |(), next| future::ready(next.ok_or_log("a file cannot be read").map(Ok)))
+    };
+    if request.is_document_step() && coding::is_gzip(entry.head.headers()) {
+        let text = || {
+            let gzip = Delivery::from_stream(store.stream_body(entry.clone()).map(Ok), None);
+            coding::filtered(gzip, DocumentFilter::new(true, None).trusted())
+        };
+        // Decode twice, because the caller needs the length first and a page may not fit into memory.
+        let len = text().try_fold(0, |len, chunk| future::ok(len + chunk.len() as u64)).await;
+        return Ok(len
+            .ok_or_log("a page cannot be read")
+            .map(|len| (len, until_error(text()).boxed())));
+    }
     let Some((request, body)) = prepare_striped_read(mirrors, request, &entry) else {
         return Ok(Some((entry.len(), store.stream_body(entry).map(Ok).boxed())));
     };
     let pending_delivery =
         mirrors.cache.read_stripes(&request, (&body.head, body.stripe_layout()), 0..body.len);
-    let until_error = |bytes: Delivery| {
-        bytes.scan((), |(), next| future::ready(next.ok_or_log("a file cannot be read").map(Ok)))
-    };
     Ok(pending_delivery.await.map(|bytes| (body.len, until_error(bytes).boxed())))
 }
 

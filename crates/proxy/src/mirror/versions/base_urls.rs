@@ -19,6 +19,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::coding;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::keys::{self, select_headers};
 use crate::mirror::service::MirrorService;
@@ -86,7 +87,16 @@ async fn rewrite(
     if response.head.status() != StatusCode::OK {
         return Ok(false);
     }
-    let prefix = peek(&mut response.body, format.prefix_bytes()).await?;
+    let is_gzip =
+        matches!(format, RepodataFormat::Json) && coding::is_gzip(response.head.headers());
+    let len = format.prefix_bytes();
+    let prefix = if is_gzip {
+        // Twice the length suffices even for text that does not shrink.
+        let text = coding::decode_start(&peek(&mut response.body, 2 * len).await?, len);
+        Bytes::from(text.map_err(|error| OriginError::ResponseRejected(Box::new(error)))?)
+    } else {
+        peek(&mut response.body, len).await?
+    };
     let new_urls = RefCell::new(String::new());
     let map = |base_url: &str, mirror_url: Option<String>| {
         let folder = folder_in_mirror(request, located, base_url)?;
@@ -107,6 +117,9 @@ async fn rewrite(
     let Some(rewriter) = rewriter.ok_or_log("a conda index cannot be decoded").flatten() else {
         return Ok(false);
     };
+    if is_gzip {
+        coding::decode(response);
+    }
     let body = std::mem::replace(&mut response.body, ProxyBody::Empty);
     let headers = response.head.headers_mut();
     headers.remove(CONTENT_LENGTH);
@@ -115,13 +128,18 @@ async fn rewrite(
     if let Some(validator) = headers.remove(ETAG).or(date) {
         let hash = keys::hash([0; 16], &[validator.as_bytes(), new_urls.as_bytes()]);
         set_header(headers, ETAG, format!("W/\"{hash}\""));
-        if request.headers.get(IF_NONE_MATCH) == headers.get(ETAG) {
+        let mut conditions = select_headers(&request.headers, &["if-none-match"]);
+        request.map_public_conditions(&mut conditions);
+        if conditions.get(IF_NONE_MATCH) == headers.get(ETAG) {
             *response.head.status_mut() = StatusCode::NOT_MODIFIED;
             return Ok(true);
         }
     }
     if let Some(body) = body.into_delivery() {
         response.body = ProxyBody::Stream(rewrite_body(body, rewriter));
+    }
+    if is_gzip && request.accepts_gzip() {
+        coding::recode(response, None, true);
     }
     Ok(true)
 }

@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, stream};
 use straightway_mirrors::{IndexedFile, Preset};
 use tokio::time::timeout;
 
-use super::{INDEX_TIMEOUT, collect, internal_request};
+use super::{INDEX_TIMEOUT, internal_request, take_text};
 use crate::logged::LoggedResult as _;
 use crate::mirror::keys;
 use crate::mirror::reader::ReadFailure;
@@ -51,7 +51,7 @@ impl MirrorService {
         preset: &dyn Preset,
         page: &IndexPage,
     ) -> Result<Vec<String>, ReadFailure> {
-        let index = self
+        let mut index = self
             .fetch_index(
                 client_request,
                 route_and_credentials(client_request).1,
@@ -59,7 +59,7 @@ impl MirrorService {
                 LifetimeRule::Stored,
             )
             .await?;
-        let document = collect(index.body).await?;
+        let document = take_text(&mut index).await?;
         let listed_files: Arc<[IndexedFile]> = preset.members(&page.path, &document).into();
         drop(document);
         let key = (route_and_credentials(client_request), &page.path);

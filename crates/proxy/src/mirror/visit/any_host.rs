@@ -10,7 +10,8 @@ use straightway_mirrors::{Resource, Rewriter, StorageForm};
 
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{ProxyBody, ProxyResponse};
-use crate::mirror::document::{link_map, rewrite_body};
+use crate::mirror::coding::{is_gzip, recode};
+use crate::mirror::links::link_map;
 use crate::mirror::reader::NodePath;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
@@ -60,13 +61,12 @@ impl MirrorHandler<'_> {
     fn rewrite_links(&self, mut response: ProxyResponse) -> ProxyResponse {
         let located = &self.mirror_request.located;
         let is_found = response.head.status() == StatusCode::OK;
-        let body = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery();
         for name in [CONTENT_LENGTH, ETAG, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
         }
         let needs_body = is_found && self.client_request.method == Method::GET;
-        let Some((body, rewrite)) = body.zip(located.resource.rewrite()).filter(|_| needs_body)
-        else {
+        let Some(rewrite) = located.resource.rewrite().filter(|_| needs_body) else {
+            response.body = ProxyBody::Empty;
             return response;
         };
         let url = located
@@ -75,7 +75,8 @@ impl MirrorHandler<'_> {
             .unwrap_or_default();
         let links = link_map(self.client_request, rewrite, url);
         let rewriter = Rewriter::new(rewrite, "application/json", links);
-        response.body = ProxyBody::Stream(rewrite_body(body, rewriter));
+        let to_gzip = is_gzip(response.head.headers()) && self.client_request.accepts_gzip();
+        recode(&mut response, Some(rewriter), to_gzip);
         response
     }
 }

@@ -3,11 +3,12 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use straightway_caching::ContentRange;
+use straightway_mirrors::DocumentFilter;
 use straightway_proxy::PublicUrl;
 
 use super::scenario::{Kind, Mirror};
 use super::service::{Log, SIGNED, bytes, index};
-use crate::clients::range;
+use crate::clients::{range, refuses_gzip};
 use crate::content::satisfiable;
 use crate::history::{Exchange, History, PurgeCall, State, Visit};
 use crate::oracle::{MAX_FAILURES, Violation, count_refused_stores, parts};
@@ -38,7 +39,10 @@ pub(super) fn judge(
     judge_fill(mirror, scenario, history, log).map_err(|rule| Violation { rule, client: None })?;
     history.visits.iter().enumerate().try_for_each(|(number, visit)| {
         let case = Case { mirror, scenario, history, log, tally, visit };
-        let verdict = case.judge().and_then(|()| reasons::of_mirror(visit));
+        let verdict = case
+            .judge_coding(number)
+            .and_then(|()| case.judge())
+            .and_then(|()| reasons::of_mirror(visit));
         verdict.map_err(|rule| Violation { rule, client: Some(number) })
     })
 }
@@ -59,6 +63,23 @@ fn judge_fill(mirror: Mirror, scenario: &Scenario, history: &History, log: &Log)
 
 fn require(holds: bool, rule: &'static str) -> Verdict {
     if holds { Ok(()) } else { Err(rule) }
+}
+
+/// Decodes as much of its body as the client has.
+fn text_of(visit: &Visit) -> Cow<'_, [u8]> {
+    if visit.field("content-encoding").is_none() {
+        return Cow::Borrowed(&visit.body);
+    }
+    let mut filter = DocumentFilter::new(true, None);
+    let mut rest = &visit.body[..];
+    let mut text = Vec::new();
+    while !rest.is_empty() {
+        rest = &rest[filter.step(rest, &mut text).expect("gzip")..];
+    }
+    if visit.state == State::Complete {
+        filter.finish(&mut text).expect("whole gzip");
+    }
+    Cow::Owned(text)
 }
 
 /// One client of a run.
@@ -110,6 +131,29 @@ impl Case<'_> {
             "a client gets the bytes that it has asked for, with the promised digest"
         };
         require((first..=last).any(|version| self.is_of(version)), rule)
+    }
+
+    fn judge_coding(&self, number: usize) -> Verdict {
+        let visit = self.visit;
+        if !self.mirror.wants_index(&visit.client) {
+            return Ok(());
+        }
+        let coding = visit.field("content-encoding");
+        if refuses_gzip(number) {
+            require(coding.is_none(), "no client gets a coding that it has not accepted")?;
+        } else {
+            require(coding.is_some() || visit.body.len() < 2000, "a long page is compressed")?;
+        }
+        let etag = visit.field("etag");
+        let shares_etag = |other: &Visit| {
+            other.status == 200
+                && other.field("etag") == etag
+                && other.field("content-encoding") != coding
+        };
+        require(
+            visit.status != 200 || etag.is_none() || !self.history.visits.iter().any(shares_etag),
+            "each coding has its own ETag",
+        )
     }
 
     fn has_failures(&self) -> bool {
@@ -212,11 +256,14 @@ impl Case<'_> {
         match (visit.status, asked, part) {
             (304, ..) => {
                 visit.client.condition == Condition::IfNoneMatch(version)
-                    || self.history.copy_of(visit).is_some_and(|copy| copy.body[..] == whole[..])
+                    || self.history.copy_of(visit).is_some_and(|copy| text_of(copy) == whole)
             }
             (416, Some(asked), _) => asked.is_empty(),
             (200, ..) if visit.client.wants == Wants::Head => {
-                visit.field("content-length").is_none_or(|len| len == whole.len().to_string())
+                visit.field("content-encoding").is_some()
+                    || visit
+                        .field("content-length")
+                        .is_none_or(|len| len == whole.len().to_string())
             }
             (200, ..) => self.has(&whole, true),
             (206, Some(asked), Some(part)) => {
@@ -242,7 +289,7 @@ impl Case<'_> {
 
     /// Whether the client has these bytes, or their beginning if it has not come to the end.
     fn has(&self, expected: &[u8], is_whole: bool) -> bool {
-        let body = &self.visit.body;
+        let body = &*text_of(self.visit);
         let is_complete = self.visit.state == State::Complete;
         // Only an index that can be read promises a digest.
         let index = self.mirror.kind.path(None);

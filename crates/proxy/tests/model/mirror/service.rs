@@ -187,7 +187,8 @@ pub(super) fn bytes(resource: &Resource, version: usize) -> &'static [u8] {
 
 /// The page with all versions up to `newest`, whose links begin with `root`.
 pub(super) fn index(resource: &Resource, root: &str, newest: usize) -> String {
-    let mut page = String::new();
+    // Every other version is long enough to be compressed.
+    let mut page = " ".repeat(if newest.is_multiple_of(2) { 2000 } else { 0 });
     for version in 0..=newest {
         let path = Kind::PyPi.path(Some(version));
         let digest = digest(resource, version);

@@ -11,13 +11,13 @@ use crate::origins::kinds::Kind;
 use crate::origins::service::Service;
 use crate::origins::{Reply, is_hit};
 
-fn gzip(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
     encoder.write_all(bytes).unwrap();
     encoder.finish().unwrap()
 }
 
-fn json(body: Vec<u8>) -> Reply {
+pub(super) fn json(body: Vec<u8>) -> Reply {
     Reply::ok(body).with("content-type: application/json").with("etag: \"1\"")
 }
 
@@ -31,7 +31,7 @@ fn a_document_of_40_mb_is_rewritten_as_it_arrives_and_stored() {
         };
         format!("[{}]", (0..4000).map(version).collect::<Vec<_>>().join(",")).into_bytes()
     };
-    let (reply, hold) = json(document(&service.origin.url())).held_at(1 << 20);
+    let (reply, hold) = json(document(&service.origin.url())).held_at(30 << 20);
     service.origin.answers("/demo", [reply]);
     let mirror = Mirror::start(&service.route(), &["--size", "256MiB"]);
     let expected = document("http://node.example/npm");
@@ -44,13 +44,13 @@ fn a_document_of_40_mb_is_rewritten_as_it_arrives_and_stored() {
 }
 
 #[test]
-fn a_compressed_document_is_stored_decoded_and_a_bomb_is_not_stored() {
+fn a_tiny_document_is_stored_decoded_and_a_bomb_is_not_stored() {
     let service = Service::start(Kind::Conda, b"package");
     let coded = |body| json(body).with("content-encoding: gzip");
     let bomb = gzip(&vec![b' '; 1 << 20]).repeat(2000);
     service.origin.answers(service.kind.index(), [coded(bomb)]);
     let mirror = Mirror::start(&service.route(), &["--size", "512MiB"]);
-    mirror.check_cut(&service.index());
+    assert_eq!(mirror.get(&service.index(), &[]).status, 502);
     assert_eq!(mirror.keys(), [""; 0]);
 
     let before = service.origin.lines().len();
@@ -63,14 +63,23 @@ fn a_compressed_document_is_stored_decoded_and_a_bomb_is_not_stored() {
 
 #[test]
 fn a_stored_document_that_is_damaged_goes_on_from_the_origin() {
+    check_damaged_document("etag: \"1\"");
+    check_damaged_document("last-modified: Mon, 01 Jan 2024 00:00:00 GMT");
+}
+
+fn check_damaged_document(validator: &str) {
     let words: Vec<_> = (0..500_000).map(|number| format!("\"{number:09}\"")).collect();
     let document = format!("[{}]", words.join(",")).into_bytes();
     let service = Service::start(Kind::Npm, b"tarball");
-    service.origin.answers("/demo", [json(document.clone())]);
+    service.origin.answers(
+        "/demo",
+        [Reply::ok(document.clone()).with("content-type: application/json").with(validator)],
+    );
     let mut mirror =
         Mirror::start(&service.route(), &["--size", "64MiB", "--verify-ahead", "1MiB"]);
     wait_until("a hit", || is_hit(&mirror.check("/npm/demo", &[], &document)));
-    mirror.restart_after(|cache| damage(cache, &document[5_000_000..]));
+    let stored = mirror.get("/npm/demo", &["accept-encoding: gzip"]).body;
+    mirror.restart_after(|cache| damage(cache, &stored[stored.len() * 5 / 6..]));
     assert!(is_hit(&mirror.check("/npm/demo", &[], &document)));
     assert!(service.origin.lines().len() > 1);
 }

@@ -2,6 +2,7 @@
 mod base_urls;
 mod branches;
 mod catalogue;
+mod codings;
 mod costs;
 mod differential;
 mod digests;
