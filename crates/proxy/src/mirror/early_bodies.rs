@@ -3,6 +3,7 @@
 //! The response's head becomes the name entry, and the open response waits here for the request of the body. It is closed when its last
 //! client has gone.
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use http::HeaderMap;
 use http::StatusCode;
@@ -18,6 +19,8 @@ use crate::request::mirrored::{MirrorRequest, parse_header};
 use crate::upstream::FollowedResponse;
 
 const MAX_BODIES: usize = 1024;
+/// How long a login waits for the `GET` of another one, before it sends its own.
+const MAX_WAIT: Duration = Duration::from_secs(4);
 /// The range with which some clients ask for a whole layer.
 pub(super) const WHOLE_RANGE: &str = "bytes=0-";
 
@@ -56,7 +59,7 @@ impl EarlyBodies {
         request_headers: &HeaderMap,
     ) -> Option<FollowedResponse> {
         let body = self.0.get(early_key(body_request)?)?.0.upgrade()?;
-        let mut state = body.lock().await;
+        let mut state = tokio::time::timeout(MAX_WAIT, body.lock()).await.ok()?;
         if matches!(&*state, EarlyBody::Open { cache_key, .. } if cache_key != key)
             || CONDITIONAL_HEADERS.iter().any(|name| request_headers.contains_key(name))
         {

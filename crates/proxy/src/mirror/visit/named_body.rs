@@ -1,7 +1,7 @@
 //! Fetches the shared body that a name entry points to, and combines the two into the client's response.
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, IF_MATCH, IF_NONE_MATCH, LOCATION, RANGE};
+use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::StorageForm;
@@ -13,8 +13,8 @@ use crate::mirror::early_bodies::{WHOLE_RANGE, early_key};
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
-use crate::request::ProxyRequest;
 use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId};
+use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::upstream::{OriginError, StatusClass};
 
 impl MirrorHandler<'_> {
@@ -81,7 +81,7 @@ impl MirrorHandler<'_> {
         let client = self.client_request;
         let wants_all = client.method == Method::GET
             && client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
-            && !client.headers.contains_key(IF_NONE_MATCH);
+            && !CONDITIONAL_HEADERS.iter().any(|name| client.headers.contains_key(name));
         if !wants_all
             || client.preset()?.is_hub()
             || self.mirrors.members().is_some()
