@@ -7,7 +7,7 @@ use straightway_mirrors::bundle::{
     AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutPart, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
 use straightway_mirrors::record::{
-    ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, StoredPage, choose_pages,
+    ArtifactRecord, ArtifactShape, PageExcerpt, RecordKind, RecordedFile, StoredPage, choose_pages,
 };
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
@@ -207,13 +207,13 @@ impl ArtifactReader {
                 if body.is_none() {
                     break;
                 }
-                let page = collect(body, remaining_bytes).await.unwrap_or_default();
+                let page = read_page(artifact, body, remaining_bytes).await.unwrap_or_default();
                 remaining_bytes -= page.len() as u64;
                 pages.push(StoredPage { path: path.clone(), bytes: page, is_anonymous: false });
             }
         }
         if pages.len() > 1 {
-            self.mark_anonymous(site, &mut pages, remaining_bytes).await;
+            self.mark_anonymous(site, artifact, &mut pages, remaining_bytes).await;
         }
         Ok(pages)
     }
@@ -225,6 +225,7 @@ impl ArtifactReader {
     async fn mark_anonymous(
         &self,
         site: &TransferMirror,
+        artifact: &Artifact,
         pages: &mut Vec<StoredPage>,
         mut remaining_bytes: u64,
     ) {
@@ -241,7 +242,7 @@ impl ArtifactReader {
                     .inspect_err(|error| tracing::debug!(%error, "a public page cannot be read"))
                     .ok()
                     .flatten();
-                let Some(bytes) = collect(body, MAX_PAGE_BYTES).await else { continue };
+                let Some(bytes) = read_page(artifact, body, MAX_PAGE_BYTES).await else { continue };
                 if let Some(matching_page) =
                     pages.iter_mut().find(|page| page.path == path && page.bytes == bytes)
                 {
@@ -382,6 +383,30 @@ impl SourceFile {
             key: file.body_key.clone(),
         }
     }
+}
+
+/// Reads a metadata page into at most `max_bytes`. A package's page is reduced to the entries of `artifact`, so it may have any length.
+async fn read_page(
+    artifact: &Artifact,
+    body: Option<FoundBody>,
+    max_bytes: u64,
+) -> Option<Vec<u8>> {
+    let kind = RecordKind::of(artifact.name.kind.about().name)?;
+    if kind.shape() != ArtifactShape::Package {
+        return collect(body, max_bytes).await;
+    }
+    let names: BTreeSet<_> =
+        artifact.files.iter().map(|file| &file.name).chain(&artifact.revision).collect();
+    let (mut unread_bytes, mut body) = body?;
+    let mut excerpt = PageExcerpt::new(kind);
+    // The first entry stays too, because its link shows the host name for which the page was stored.
+    let mut is_first = true;
+    while let Some(bytes) = body.try_next().await.ok()? {
+        excerpt.push(&bytes, |entry| std::mem::take(&mut is_first) || names.contains(&entry.name));
+        unread_bytes = unread_bytes.checked_sub(bytes.len() as u64)?;
+        tokio::task::yield_now().await;
+    }
+    excerpt.finish().filter(|page| unread_bytes == 0 && page.len() as u64 <= max_bytes)
 }
 
 pub(super) fn unreadable_error(file: &SourceFile) -> TransferError {

@@ -12,8 +12,8 @@ use super::retry::RetryState;
 use super::selection::FileSelection;
 use crate::lock::WheelGap;
 
-/// Maximum size in bytes of a file listing or manifest.
-const MAX_DOCUMENT_BYTES: usize = 64 << 20;
+/// Maximum size in bytes of a file listing or manifest. It equals a mirror's limit for the page of a package.
+const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 
 /// The options of `warm` that apply to all targets.
 #[derive(Debug, Default)]

@@ -364,7 +364,14 @@ impl<'a> WarmRun<'a> {
             item.is_kept = is_kept;
             item.is_stored = stored.is_some();
             item.is_verified = stored.as_ref().is_some_and(|stored| stored.is_verified);
-            item.response.len = item.response.len.or(stored.and_then(|stored| stored.len));
+            let Some(stored) = stored else { continue };
+            let response = &mut item.response;
+            // A page may be stored compressed, and then takes less room than the text that was received.
+            if response.len.is_none()
+                || response.receipts.first().is_some_and(|receipt| receipt.matches(&stored))
+            {
+                response.len = stored.len.or(response.len);
+            }
         }
         Ok(())
     }

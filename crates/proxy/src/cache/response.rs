@@ -176,6 +176,16 @@ impl ProxyResponse {
 }
 
 impl ProxyBody {
+    /// The length in bytes, if there is a body and it is known. The head of a hit does not state it.
+    pub(crate) fn content_length(&self) -> Option<u64> {
+        match self {
+            Self::Empty | Self::Unsatisfiable(_) => None,
+            Self::Stored(body) => Some(body.range.end - body.range.start),
+            Self::Bytes(bytes) => Some(bytes.len() as u64),
+            Self::Stream(body) => body.content_length(),
+        }
+    }
+
     /// The bytes as a stream; `None` if there are none.
     pub fn into_delivery(self) -> Option<Delivery> {
         match self {

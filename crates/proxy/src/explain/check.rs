@@ -109,9 +109,13 @@ pub(crate) async fn check(
             Some(preset) => {
                 let result =
                     mirrors.serve(request, preset, StepSource::DryRun(visit.clone())).await;
-                let head = result.ok_or_log("a warmed response is not found")?.head;
-                (head.status() == StatusCode::OK)
-                    .then(|| CheckedResponse::from_headers(head.headers()))?
+                let ProxyResponse { head, body, .. } =
+                    result.ok_or_log("a warmed response is not found")?;
+                if head.status() != StatusCode::OK {
+                    return None;
+                }
+                let stated = CheckedResponse::from_headers(head.headers());
+                CheckedResponse { len: stated.len.or(body.content_length()), ..stated }
             }
             None => visit.find(request).await?,
         };
