@@ -41,6 +41,7 @@ pub(crate) mod lfs;
 mod lfs_links;
 mod links;
 mod lists;
+mod made_pages;
 mod member_links;
 pub(crate) mod page_spans;
 mod paths_info;

@@ -1,11 +1,9 @@
 //! [`ResultCaches`]: in-memory caches of the tag lists and package pages that are computed from artifact records.
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Response;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
@@ -13,6 +11,7 @@ use straightway_cache::CacheRevision;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::made_pages::{MadePages, PagePlan};
 use crate::DISK_TIMEOUT;
 use crate::bounded_table::BoundedTable;
 
@@ -29,19 +28,18 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 /// The maximum time for which a cluster member reuses a result. It is short, because a member does not see the stores
 /// and evictions of the others.
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
-/// Concurrency limit for computing results of one kind. Each computation may hold a long page in memory.
+/// Concurrency limit for computing results of one kind.
 const MAX_CONCURRENT_COMPUTES: usize = 4;
 /// The memory limit of each [`ResultCache`].
-const MAX_BYTES: u64 = 32 << 20;
+const MAX_BYTES: u64 = 8 << 20;
 /// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
 const RESULT_OVERHEAD_BYTES: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct ResultCaches {
     pub(super) tags: ResultCache<Arc<BTreeMap<String, String>>>,
-    /// Package index pages generated from artifact records. `None` records that no page was generated, either because the last page
-    /// received from upstream is sufficient or because the package is unknown.
-    pub(super) pages: ResultCache<Option<Response<Bytes>>>,
+    pub(super) plans: ResultCache<PagePlan>,
+    pub(super) pages: MadePages,
     /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
@@ -96,6 +94,8 @@ impl ReusePolicy {
 pub(super) struct ResultCache<V> {
     hasher: RandomState,
     results: Mutex<Cache<u64, ResultCacheEntry<V>, ResultWeighter>>,
+    /// Lets concurrent requests wait for the one that computes their result.
+    locks: BoundedTable<Weak<tokio::sync::Mutex<()>>, 1024>,
     compute_permits: Semaphore,
 }
 
@@ -116,6 +116,7 @@ impl<V: CacheableResult> Default for ResultCache<V> {
         Self {
             hasher: RandomState::new(),
             results: Cache::with_weighter(1024, MAX_BYTES, ResultWeighter).into(),
+            locks: BoundedTable::default(),
             compute_permits: Semaphore::new(MAX_CONCURRENT_COMPUTES),
         }
     }
@@ -141,6 +142,8 @@ impl<V: CacheableResult> ResultCache<V> {
         if let Some(value) = cached() {
             return Some(value);
         }
+        let lock = self.locks.share(key, tokio::sync::Mutex::default);
+        let _guard = if max_age.is_zero() { None } else { Some(lock.lock().await) };
         let _permit = self.compute_permits.acquire().await;
         if let Some(value) = cached() {
             return Some(value);
@@ -179,9 +182,13 @@ impl<V: CacheableResult> Weighter<u64, ResultCacheEntry<V>> for ResultWeighter {
     }
 }
 
-impl CacheableResult for Option<Response<Bytes>> {
+impl CacheableResult for PagePlan {
     fn text_bytes(&self) -> usize {
-        self.as_ref().map_or(0, |page| page.body().len())
+        // The long texts of a record are shared with the ledger's copy.
+        let files: usize = self.edits.additions.iter().map(|added| added.record.files.len()).sum();
+        let links = self.edits.available_links.iter().flatten();
+        files * RESULT_OVERHEAD_BYTES
+            + links.map(|link| size_of::<String>() + link.len()).sum::<usize>()
     }
 }
 
@@ -202,15 +209,15 @@ mod tests {
         let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
         let revision = StoredRevision { cache: disks.revision(), purge_count: 0 };
         let reuse = ReusePolicy::new(Some(revision), false, false);
-        let pages = ResultCaches::default().pages;
+        let tags = ResultCaches::default().tags;
         let is_made = async |spent, has_failed: bool| {
             let mut is_made = false;
             let making = async {
                 tokio::time::advance(spent).await;
                 is_made = true;
-                (!has_failed).then_some(None)
+                (!has_failed).then(Arc::default)
             };
-            pages.get_or_compute("page", reuse, making).await;
+            tags.get_or_compute("tags", reuse, making).await;
             is_made
         };
         let mut remembered = Vec::new();

@@ -12,6 +12,7 @@ use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::mirror::coding::{is_gzip, recode};
 use crate::mirror::links::link_map;
+use crate::mirror::made_pages::OtherFormatEtag;
 use crate::mirror::reader::NodePath;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
@@ -61,7 +62,10 @@ impl MirrorHandler<'_> {
     fn rewrite_links(&self, mut response: ProxyResponse) -> ProxyResponse {
         let located = &self.mirror_request.located;
         let is_found = response.head.status() == StatusCode::OK;
-        for name in [CONTENT_LENGTH, ETAG, LAST_MODIFIED] {
+        if let Some(etag) = response.head.headers_mut().remove(ETAG) {
+            response.head.extensions_mut().insert(OtherFormatEtag(etag));
+        }
+        for name in [CONTENT_LENGTH, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
         }
         let needs_body = is_found && self.client_request.method == Method::GET;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName};
 use straightway_mirrors::Resource;
+use straightway_mirrors::record::is_abbreviated;
 
 use super::MirrorHandler;
 use super::any_host::unrewritten_request;
@@ -12,6 +13,7 @@ use super::substitutes::is_valid_for_all_clients;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::keys;
+use crate::mirror::made_pages::OtherFormatEtag;
 use crate::mirror::reader::NodePath;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
@@ -25,6 +27,14 @@ use crate::route::LocatedResource;
 pub(in crate::mirror) struct OtherFormat(pub(in crate::mirror) &'static str);
 
 impl MirrorHandler<'_> {
+    /// Whether the client has asked for npm's full document, and `response` is the abbreviated one. npm would take all its versions for old
+    /// enough, so it may stand in only through [`Self::recorded_page`], which adds dates.
+    pub(super) fn lacks_dates(&self, response: &ProxyResponse) -> bool {
+        response.head.status().is_success()
+            && is_abbreviated(header_text(response.head.headers(), &CONTENT_TYPE))
+            && !is_abbreviated(self.mirror_request.resource().accept)
+    }
+
     /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.
     pub(super) async fn stored_in_other_format(&self) -> Option<ProxyResponse> {
         let other_request = request_for_other_format(self.client_request, &self.mirror_request)?;
@@ -52,7 +62,7 @@ impl MirrorHandler<'_> {
         };
         let other_visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
         let response = other_visit.resolve_and_send().await?;
-        if response.head.status().as_u16() >= 400 {
+        if response.head.status().as_u16() >= 400 || self.lacks_dates(&response) {
             return Ok(None);
         }
         Ok(self.adapt_if_acceptable(response, &other_visit.mirror_request))
@@ -111,8 +121,9 @@ impl MirrorHandler<'_> {
             return None;
         }
         // Remove the validators. Both formats may have the same ones, so a later 304 would leave the client with the fallback format.
-        for name in [ETAG, LAST_MODIFIED] {
-            response.head.headers_mut().remove(name);
+        response.head.headers_mut().remove(LAST_MODIFIED);
+        if let Some(etag) = response.head.headers_mut().remove(ETAG) {
+            response.head.extensions_mut().insert(OtherFormatEtag(etag));
         }
         response.head.extensions_mut().insert(OtherFormat(mirror_request.located.resource.accept));
         Some(response)

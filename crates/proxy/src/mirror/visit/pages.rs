@@ -5,124 +5,91 @@
 //! | working | the service's versions, plus kept versions |
 //! | failing | the versions on the cached page, plus recorded versions |
 //! | not contacted (`--offline`) | cached and recorded versions whose files are stored |
-use std::collections::{HashMap, HashSet};
+//!
+//! A [`PagePlan`] names the inputs of a page. It is cheap, and is made again whenever the cache changes. The page itself is made again only
+//! if its plan has changed.
+use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use data_encoding::HEXLOWER;
 use futures_util::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::{
-    PackagePage, PageMergeMode, RecordReason, RecordedFile, StoredRecord,
+    PackagePage, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordReason, StoredRecord,
 };
 use straightway_mirrors::{Resource, Rewrite, StorageForm};
-use thiserror::Error;
-use tokio::task::{JoinError, spawn_blocking};
 
 use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
-use crate::mirror::lists::read_to_vec;
-use crate::mirror::reader::{NodePath, ReadFailure};
+use crate::mirror::made_pages::{
+    MadePage, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
+};
+use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
-use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, set_header};
+use crate::request::mirrored::MirrorStep;
 use crate::route::{LocatedResource, MirrorRouting};
 
-/// Maximum length of a package page that is read into memory. A longer page is replaced by one generated from the artifact records.
-const MAX_PAGE_BYTES: usize = 64 << 20;
-
-type Page = Box<dyn PackagePage>;
-
-/// Why a package's page cannot be parsed or rendered.
-#[derive(Debug, Error)]
-enum PageError {
-    #[error("it is in no supported format")]
-    Malformed,
-    #[error("it does not list the requested version")]
-    MissingVersion,
-    #[error("its task was interrupted")]
-    Interrupted(#[from] JoinError),
-}
-
-/// The result of adding recorded files to a package's page.
-struct AddedRecords {
-    is_changed: bool,
-    /// Whether the page now lists all recorded files.
-    lists_all_files: bool,
-}
+/// How many links of a page are looked up in the cache at a time.
+const LINKS_PER_LOOKUP: usize = 8192;
 
 impl MirrorHandler<'_> {
     /// Builds a package's index page from the last page that upstream sent and from this node's artifact records. Returns `None` if the
     /// upstream page needs no changes, or if the package is unknown.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
-        let client = self.client_request;
-        let located = &self.mirror_request.located;
-        let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
-        let build_page = Box::pin(self.make_page(page, records).map(Some));
+        self.empty_page(records)?;
         // Allow a briefly outdated page only on an offline mirror. An online service may revoke the client's access at any time.
-        let reuse_policy = self.mirrors.reuse_policy(client.is_offline());
-        let key =
-            (records.result_cache_key(), self.request(MirrorStep::Whole, None).key().to_owned());
-        let response =
-            self.mirrors.recent_results.pages.get_or_compute(key, reuse_policy, build_page).await;
-        Some(self.respond_with(response??))
+        let reuse_policy = self.mirrors.reuse_policy(self.client_request.is_offline());
+        let key = (records.result_cache_key(), self.page_key());
+        let make_plan = self.plan_without_service(records).boxed();
+        let plan =
+            self.mirrors.recent_results.plans.get_or_compute(key, reuse_policy, make_plan).await?;
+        let page = self.made_page(records, &plan).boxed().await?;
+        Some(self.respond_with(page.response.clone()?))
     }
 
     /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` belongs to that page. Returns
     /// `None` if nothing was added.
     pub(super) async fn with_kept_versions(&self, headers: &HeaderMap) -> Option<ProxyResponse> {
-        let reader = self.reader();
-        let path = self.node_path();
-        let records = RecordReader::load(reader, &path.located.place).await?;
+        let records = RecordReader::load(self.reader(), &self.mirror_request.located.place).await?;
         let mut kept_records = records.all();
         kept_records.retain(|record| record.is_kept);
         kept_records.first()?;
-        let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
-        let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        let complete_pages = &self.mirrors.recent_results.unmodified_pages;
+        self.empty_page(&records)?;
+        let results = &self.mirrors.recent_results;
         let etag = headers.get(ETAG);
-        let key = page_version(&records, &request, headers);
+        let key = self.page_version(&records, headers);
         // Trust an earlier result only if the page has an `ETag`, because `Date` cannot show a change within the same second.
-        if etag.is_some() && complete_pages.get(&key).is_some() {
+        if etag.is_some() && matches!(results.unmodified_pages.get(&key), Some((true, _))) {
             return None;
         }
         let reuse_policy =
             if etag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
-        // Read the page separately, because the response for the client may be a 304 or have no body.
-        let page_response = match reader.get_stored(&path, MirrorStep::Whole).await {
-            None => reader.send(request).await.ok_or_log("a page cannot be fetched")?,
-            Some(stored) => stored,
-        };
-        let build_page = Box::pin(async {
-            let bytes = read_to_vec(page_response, MAX_PAGE_BYTES)
-                .await
-                .ok_or_log("a page cannot be read")?;
-            let mut page =
-                self.parse_page(page, bytes).await.ok_or_log("a page cannot be parsed")?;
-            let outcome = self
-                .add_records(&mut page, &records, kept_records, PageMergeMode::AddMissing)
-                .await;
-            if !outcome.is_changed {
-                complete_pages.insert(&key, outcome.lists_all_files);
-                return None;
-            }
-            self.render_page(page).await.ok_or_log("a page cannot be rendered").map(Some)
+        let make_plan = Box::pin(async {
+            let sources = match etag {
+                Some(etag) => vec![SourceVersion::Current(etag.clone())],
+                None => versions_of(vec![self.current_page(None).await?]).await?,
+            };
+            let (additions, lists_all_files) = self.additions(&records, kept_records).await?;
+            let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::AddMissing) };
+            let plan = PagePlan::new(PagePurpose::Online, sources, edits);
+            Some(PagePlan { lists_all_files, ..plan })
         });
-        let mut response = self.respond_with(
-            self.mirrors
-                .recent_results
-                .pages
-                .get_or_compute(&key, reuse_policy, build_page)
-                .await??,
-        );
+        let plan = results.plans.get_or_compute(&key, reuse_policy, make_plan).await?;
+        let page = self.made_page(&records, &plan).boxed().await?;
+        let Some(page) = page.response.clone() else {
+            results
+                .unmodified_pages
+                .insert(&key, plan.lists_all_files && page.sources == plan.sources);
+            return None;
+        };
+        let mut response = self.respond_with(page);
         response.override_result(ProxyCacheOutcome::Stale, Reason::OwnAnswer);
         Some(response)
     }
@@ -130,75 +97,95 @@ impl MirrorHandler<'_> {
     /// Whether the package page with these `headers` already lists every kept file, according to an earlier call of
     /// [`Self::with_kept_versions`].
     pub(super) async fn lists_kept_files(&self, headers: &HeaderMap) -> bool {
-        let reader = self.reader();
-        let path = self.node_path();
-        let Some(records) = RecordReader::load(reader, &path.located.place).await else {
+        let place = &self.mirror_request.located.place;
+        let Some(records) = RecordReader::load(self.reader(), place).await else {
             return false;
         };
-        let request = || reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
         let complete_pages = &self.mirrors.recent_results.unmodified_pages;
         records.all().iter().all(|record| !record.is_kept)
-            || complete_pages
-                .get(page_version(&records, &request(), headers))
-                .is_some_and(|(lists_all_files, _)| lists_all_files)
+            || matches!(complete_pages.get(self.page_version(&records, headers)), Some((true, _)))
     }
 
-    async fn make_page(
-        &self,
-        mut page: Page,
-        records: &RecordReader<'_>,
-    ) -> Option<Response<Bytes>> {
+    /// Returns `None` if nothing could change the stored page.
+    async fn plan_without_service(&self, records: &RecordReader<'_>) -> Option<PagePlan> {
         let is_offline = self.client_request.is_offline();
-        let imported_page =
-            self.imported_document().await.ok_or_log("an imported page cannot be read").flatten();
-        let mut is_changed = imported_page.is_some();
-        if !is_offline && !is_changed && records.all().is_empty() {
+        let last_page = self.last_page(None).boxed().await;
+        let has_page = last_page.is_some() || self.has_page_at_former_path().boxed().await;
+        let sources: Vec<_> = self.imported_document().await.into_iter().chain(last_page).collect();
+        let is_substitute = sources.iter().any(|source| source.is_substitute);
+        if !is_offline && !is_substitute && records.all().is_empty() {
             return None;
         }
-        let last_page = Box::pin(self.last_page(None))
-            .await
-            .ok_or_log("a stored page cannot be read")
-            .flatten();
-        let has_page = last_page.is_some() || Box::pin(self.has_page_at_former_path()).await;
+        let sources = versions_of(sources).await?;
         let mut visible_records = records.all();
         // Unless this client has a cached copy of the page, list only imported files. A private index may store its files on a public host,
         // under paths that only its page reveals.
         visible_records.retain(|record| has_page || record.reason == RecordReason::Imported);
-        for bytes in [last_page, imported_page].into_iter().flatten() {
-            page = self.parse_page(page, bytes).await.ok_or_log("a page cannot be parsed")?;
-        }
+        let (additions, _) = self.additions(records, visible_records).await?;
+        let mut edits =
+            PageEdits { is_substitute, additions, ..self.no_edits(PageMergeMode::Override) };
         if is_offline {
-            is_changed |= self.remove_uncached_links(&mut page, records).await;
+            edits.available_links = Some(self.available_links(records, sources.clone()).await?);
         }
-        is_changed |= self
-            .add_records(&mut page, records, visible_records, PageMergeMode::Override)
+        Some(PagePlan::new(PagePurpose::WithoutService, sources, edits))
+    }
+
+    /// Returns the page of `plan`. Its sources are read only if it is not in memory.
+    async fn made_page(
+        &self,
+        records: &RecordReader<'_>,
+        plan: &PagePlan,
+    ) -> Option<Arc<MadePage>> {
+        let open = async {
+            let sources = if plan.purpose == PagePurpose::Online {
+                vec![self.current_page(plan.sources.first()).await?]
+            } else {
+                let last_page = self.last_page(None).boxed().await;
+                self.imported_document().await.into_iter().chain(last_page).collect()
+            };
+            // Another form may have taken the place of the planned one.
+            let is_substitute = sources.iter().any(|source| source.is_substitute);
+            let edits = PageEdits { is_substitute, ..(*plan.edits).clone() };
+            Some((PageWriter::new(records.kind, self.empty_page(records)?, edits), sources))
+        };
+        let epoch = [self.mirrors.in_flight.purge_count(), self.client_request.route.table_id];
+        self.mirrors
+            .recent_results
+            .pages
+            .find_or_make(&self.page_key(), epoch, plan, open.boxed())
             .await
-            .is_changed;
-        if !is_changed {
-            return None;
+    }
+
+    /// Opens the service's page separately, because the response for the client may be a 304 or have no body.
+    async fn current_page(&self, planned: Option<&SourceVersion>) -> Option<PageSource> {
+        let reader = self.reader();
+        let path = self.node_path();
+        let stored =
+            reader.get_stored(&path, MirrorStep::Whole).await.and_then(PageSource::current);
+        // While a new version arrives, the cache still has the previous one.
+        if stored
+            .as_ref()
+            .is_some_and(|stored| stored.version.is_none() || stored.version.as_ref() == planned)
+        {
+            return stored;
         }
-        self.render_page(page).await.ok_or_log("a page cannot be rendered")
+        let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+        PageSource::current(reader.send(request).await.ok_or_log("a page cannot be fetched")?)
     }
 
     async fn has_page_at_former_path(&self) -> bool {
         let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
         for index in indices {
-            if self
-                .last_page(Some(index))
-                .await
-                .ok_or_log("a stored page cannot be read")
-                .flatten()
-                .is_some()
-            {
+            if self.last_page(Some(index)).await.is_some() {
                 return true;
             }
         }
         false
     }
 
-    /// Reads the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
+    /// Opens the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
     /// former paths.
-    async fn last_page(&self, former_links: Option<u8>) -> Result<Option<Vec<u8>>, ReadFailure> {
+    async fn last_page(&self, former_links: Option<u8>) -> Option<PageSource> {
         let mut request = self.client_request.subrequest(Method::GET, HeaderMap::new());
         request.client.takes_mapped = false;
         request.client.former_links = former_links;
@@ -208,85 +195,103 @@ impl MirrorHandler<'_> {
             source: self.source.clone(),
             ..*self
         };
-        let response =
-            match visit.reader().get_stored_or_public(&self.node_path(), MirrorStep::Whole).await {
-                None => visit.stored_elsewhere().await,
-                response => response,
-            };
-        let Some(response) = response else { return Ok(None) };
-        read_to_vec(response, MAX_PAGE_BYTES).await.map(Some)
+        if let Some(page) =
+            visit.reader().get_stored_or_public(&self.node_path(), MirrorStep::Whole).await
+        {
+            return PageSource::stored(page);
+        }
+        match visit.stored_in_other_format().boxed().await.and_then(PageSource::substitute) {
+            None => PageSource::substitute(visit.stored_for_any_host().boxed().await?),
+            source => source,
+        }
     }
 
-    /// Reads an npm package document that an older release stored during an import. Those releases had no artifact records. The document's
+    /// Opens an npm package document that an older release stored during an import. Those releases had no artifact records. The document's
     /// links are relative.
-    async fn imported_document(&self) -> Result<Option<Vec<u8>>, ReadFailure> {
+    async fn imported_document(&self) -> Option<PageSource> {
         let reader = self.reader().anonymous();
         let located = &self.mirror_request.located;
         if !located.resource.rewrite().is_some_and(Rewrite::emits_absolute_urls) {
-            return Ok(None);
+            return None;
         }
-        let Some(path) = reader.locate(&located.place.path) else { return Ok(None) };
+        let path = reader.locate(&located.place.path)?;
         let resource =
             Resource { form: StorageForm::Document(None), ..path.located.resource.clone() };
         let located = Arc::new(LocatedResource { resource, ..(*path.located).clone() });
-        let Some(response) =
-            reader.get_stored(&NodePath { located, ..path }, MirrorStep::Whole).await
-        else {
-            return Ok(None);
-        };
-        read_to_vec(response, MAX_PAGE_BYTES).await.map(Some)
+        PageSource::substitute(
+            reader.get_stored(&NodePath { located, ..path }, MirrorStep::Whole).await?,
+        )
     }
 
-    /// Adds the files of `records_to_add` to `page`, if they are cached and this client may read them.
-    async fn add_records(
+    /// Selects the files of `candidates` that are cached and that this client may read. Also returns whether those are all their files.
+    async fn additions(
         &self,
-        page: &mut Page,
         records: &RecordReader<'_>,
-        mut records_to_add: Vec<&StoredRecord>,
-        edit: PageMergeMode,
-    ) -> AddedRecords {
-        records_to_add.retain(|record| page.lists(&record.artifact));
+        mut candidates: Vec<&StoredRecord>,
+    ) -> Option<(Vec<PageAddition>, bool)> {
+        let page = self.empty_page(records)?;
+        candidates.retain(|record| page.lists(&record.artifact));
         let base = self.link_base();
-        let mut candidates = Vec::new();
-        let mut links = Vec::new();
-        for record in records_to_add {
-            for file in &record.artifact.files {
-                for path in record.artifact.candidate_paths(file) {
-                    links.push(format!("{base}{path}"));
-                    candidates.push((record, file, path));
+        let mut all_links = Vec::new();
+        for StoredRecord { artifact, .. } in &candidates {
+            let paths = artifact.files.iter().flat_map(|file| artifact.candidate_paths(file));
+            all_links.extend(paths.map(|path| format!("{base}{path}")));
+        }
+        let stored_by_link = self.check_links_stored(records, all_links).await;
+        let mut additions = Vec::new();
+        let mut has_all_files = true;
+        for StoredRecord { artifact, tags, reason, .. } in candidates {
+            let mut links = Vec::new();
+            for (index, file) in artifact.files.iter().enumerate() {
+                let len_before = links.len();
+                for path in artifact.candidate_paths(file) {
+                    let link = format!("{base}{path}");
+                    if stored_by_link.get(&link) == Some(&true) && records.may_read(&path).await {
+                        links.push((index, link));
+                    }
                 }
+                has_all_files &= links.len() > len_before;
             }
+            // Take tags only from imported records, because only an import can be more up to date than the service's last page.
+            let tags = tags.keys().filter(|_| *reason == RecordReason::Imported).cloned().collect();
+            additions.push(PageAddition { record: artifact.clone(), tags, links });
         }
-        let stored_by_link = self.check_links_stored(records, links).await;
-        let mut is_changed = false;
-        let name_of = |record: &StoredRecord, file: &RecordedFile| {
-            (record.artifact.version.clone(), file.name.clone())
-        };
-        let mut omitted_files: HashSet<_> =
-            candidates.iter().map(|(record, file, _)| name_of(record, file)).collect();
-        for (record, file, path) in candidates {
-            let link = format!("{base}{path}");
-            if stored_by_link.get(&link) == Some(&true) && records.may_read(&path).await {
-                // Take tags only from imported records, because only an import can be more up to date than the service's last page.
-                let tags = record.tags.keys().filter(|_| record.reason == RecordReason::Imported);
-                let tags: Vec<_> = tags.map(String::as_str).collect();
-                is_changed |= page.add(&record.artifact, file, link, &tags, edit);
-                omitted_files.remove(&name_of(record, file));
-            }
-        }
-        AddedRecords { is_changed, lists_all_files: omitted_files.is_empty() }
+        Some((additions, has_all_files))
     }
 
-    /// Removes links to uncached mirror files from `page`. Returns whether any link was removed.
-    async fn remove_uncached_links(&self, page: &mut Page, records: &RecordReader<'_>) -> bool {
-        let mut links = Vec::new();
-        page.retain(&mut |link| {
-            links.push(link.to_owned());
-            true
-        });
-        let stored_by_link = self.check_links_stored(records, links).await;
-        page.retain(&mut |link| stored_by_link.get(link) != Some(&false));
-        stored_by_link.values().any(|is_stored| !is_stored)
+    /// Returns the links on the stored page, and their companions, except for those to uncached files of this mirror.
+    async fn available_links(
+        &self,
+        records: &RecordReader<'_>,
+        sources: Vec<SourceVersion>,
+    ) -> Option<BTreeSet<String>> {
+        let edits = PageEdits {
+            available_links: Some(BTreeSet::new()),
+            ..self.no_edits(PageMergeMode::Override)
+        };
+        let plan = PagePlan::new(PagePurpose::Links, sources, edits);
+        let listed = self.made_page(records, &plan).boxed().await?;
+        let links: Vec<_> = listed.links.lines().collect();
+        let page = self.empty_page(records)?;
+        let mut available = BTreeSet::new();
+        for batch in links.chunks(LINKS_PER_LOOKUP) {
+            let batch = batch.iter().map(ToString::to_string).collect();
+            let files = self.without_uncached(records, batch).await;
+            let companions = files.iter().filter_map(|link| page.companion(link)).collect();
+            available.extend(self.without_uncached(records, companions).await);
+            available.extend(files);
+        }
+        Some(available)
+    }
+
+    async fn without_uncached(
+        &self,
+        records: &RecordReader<'_>,
+        mut links: Vec<String>,
+    ) -> Vec<String> {
+        let stored_by_link = self.check_links_stored(records, links.clone()).await;
+        links.retain(|link| stored_by_link.get(link) != Some(&false));
+        links
     }
 
     /// Maps each link to whether its file is stored. Omits links that do not point to a file on this mirror.
@@ -338,22 +343,34 @@ impl MirrorHandler<'_> {
         node_url + self.client_request.route_path()
     }
 
-    async fn parse_page(&self, mut page: Page, bytes: Vec<u8>) -> Result<Page, PageError> {
-        let base = self.link_base();
-        spawn_blocking(move || page.read(&bytes, &base).then_some(page))
-            .await?
-            .ok_or(PageError::Malformed)
+    fn empty_page(&self, records: &RecordReader<'_>) -> Option<Box<dyn PackagePage>> {
+        records.kind.rules().page(&records.name.repository, &self.mirror_request.located.place.path)
     }
 
-    async fn render_page(&self, page: Page) -> Result<Response<Bytes>, PageError> {
-        let accept = self.mirror_request.resource().accept;
-        let render_task = spawn_blocking(move || {
-            let mut response = page.write(accept)?;
-            let etag = HEXLOWER.encode(&Sha256::digest(response.body())[..16]);
-            set_header(response.headers_mut(), ETAG, format!("\"{etag}\""));
-            Some(response.map(|text| text.into_bytes().into_boxed_slice().into()))
-        });
-        render_task.await?.ok_or(PageError::MissingVersion)
+    fn no_edits(&self, mode: PageMergeMode) -> PageEdits {
+        PageEdits {
+            accept: self.mirror_request.resource().accept,
+            base_url: self.link_base(),
+            mode,
+            is_substitute: false,
+            additions: Vec::new(),
+            available_links: None,
+        }
+    }
+
+    /// The cache key of the page for this client's credentials, format and host name.
+    fn page_key(&self) -> String {
+        self.request(MirrorStep::Whole, None).key().to_owned()
+    }
+
+    /// Returns a key that changes whenever the service's page (identified by its `headers`) or the artifact records change.
+    fn page_version<'a>(
+        &self,
+        records: &'a RecordReader<'_>,
+        headers: &'a HeaderMap,
+    ) -> impl Hash + use<'a> {
+        let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
+        (records.result_cache_key(), self.page_key(), version)
     }
 
     fn respond_with(&self, mut response: Response<Bytes>) -> ProxyResponse {
@@ -369,14 +386,4 @@ impl MirrorHandler<'_> {
             .extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
         to_stale_response(self.client_request, response)
     }
-}
-
-/// Returns a key that changes whenever the service's page (identified by its `headers`) or the artifact records change.
-fn page_version<'a>(
-    records: &'a RecordReader<'_>,
-    request: &ProxyRequest,
-    headers: &'a HeaderMap,
-) -> impl Hash + use<'a> {
-    let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
-    (records.result_cache_key(), request.key().to_owned(), version)
 }

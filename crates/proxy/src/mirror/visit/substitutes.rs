@@ -259,9 +259,11 @@ impl MirrorHandler<'_> {
             (Substitute::OtherRevision, Stale(_, last_headers)) => {
                 self.file_in_newer_commit(last_headers).map(mark).boxed()
             }
-            (Substitute::OtherFormat, Outage | Withdrawn(_)) => {
-                self.stored_elsewhere().map(mark).boxed()
-            }
+            (Substitute::OtherFormat, Outage | Withdrawn(_)) => self
+                .stored_elsewhere()
+                .map(|stored| stored.filter(|response| !self.lacks_dates(response)))
+                .map(mark)
+                .boxed(),
             (Substitute::OtherFormat, NotAcceptable) => self
                 .run_in_other_format()
                 .map(|result| {

@@ -4,6 +4,7 @@ mod exports;
 mod history;
 mod ledger;
 mod losses;
+mod made_pages;
 mod months;
 mod records;
 mod removals;

@@ -25,7 +25,8 @@ fn in_an_outage_a_client_gets_the_other_form_if_it_can_read_that() {
     let mirror = Mirror::start(&(site.route("npm") + &site.route("pypi")), &["--size", "64MiB"]);
     let cases = [
         ("/npm/a", FULL, SHORT, 200),
-        ("/npm/@s%2fb", SHORT, FULL, 200),
+        // This body is no document, so the node cannot add the dates that the short form lacks.
+        ("/npm/@s%2fb", SHORT, FULL, 503),
         ("/npm/absent", FULL, SHORT, 404),
         ("/pypi/simple/a/", HTML, PIP, 200),
         ("/pypi/simple/static/", PIP, HTML, 200),

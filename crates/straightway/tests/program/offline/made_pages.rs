@@ -1,0 +1,120 @@
+//! The package pages that a node changes: their dates, their length, and how often they are made.
+use serde_json::{Value, json};
+use straightway_testing::skips_long_test;
+
+use super::KEEP;
+use crate::origins::site::{Site, wait_until_idle};
+use crate::origins::{Origin, Reply};
+
+const PUBLISHED: &str = "2020-01-01T00:00:00.000Z";
+const MODIFIED: &str = "2024-01-01T00:00:00.000Z";
+const SHORT: &str = "application/vnd.npm.install-v1+json";
+
+fn route(registry: &Origin) -> String {
+    format!("[[route]]\nmirror = 'npm'\norigin = '{}'\nttl = '0s'\n", registry.url())
+}
+
+/// Lists the versions `N.0.0`. Only the full form has their dates, and `padding_bytes` for each.
+fn publish(registry: &Origin, majors: std::ops::Range<u32>, padding_bytes: usize) {
+    let etag = format!("etag: \"{majors:?}\"");
+    let mut short = json!({ "name": "a", "modified": MODIFIED });
+    let mut full = json!({ "name": "a" });
+    for major in majors {
+        let version = format!("{major}.0.0");
+        let path = format!("/a/-/a-{version}.tgz");
+        registry.answers(&path, [Reply::ok("tarball")]);
+        let dist = json!({ "tarball": registry.url() + &path });
+        short["versions"][&version] = json!({ "dist": dist });
+        full["versions"][&version] = json!({ "dist": dist, "readme": "PADDING" });
+        full["time"][&version] = json!(PUBLISHED);
+    }
+    let full = full.to_string().replace("PADDING", &"x".repeat(padding_bytes));
+    registry.decides("/a", move |asked| {
+        let reply = if asked.field("accept").unwrap().contains(SHORT) {
+            Reply::ok(short.to_string()).with(format!("content-type: {SHORT}"))
+        } else {
+            Reply::ok(full.clone()).with("content-type: application/json")
+        };
+        reply.with(&etag)
+    });
+}
+
+fn full_document(site: &Site) -> Value {
+    serde_json::from_slice(&site.client().found("/npm/a").unwrap().body).unwrap()
+}
+
+fn imported_from(first: &Site, registry: &Origin) -> Site {
+    let site = Site::offline(&route(registry));
+    site.run(&["import", &first.export(&["npm:"])]);
+    site
+}
+
+#[test]
+fn the_short_form_stands_in_with_the_latest_possible_dates() {
+    let mut registry = Origin::start();
+    publish(&registry, 1..3, 0);
+    let site = Site::connected(&route(&registry));
+    // This client has another host name than `warm`, so it finds only the short form.
+    site.warm("npm:a@1.0.0", &[]);
+    registry.stop();
+    assert_eq!(full_document(&site)["time"], json!({ "1.0.0": MODIFIED, "2.0.0": MODIFIED }));
+    assert_eq!(
+        full_document(&imported_from(&site, &registry))["time"],
+        json!({ "1.0.0": PUBLISHED })
+    );
+}
+
+#[test]
+fn a_page_is_not_made_again_after_unrelated_writes() {
+    let registry = Origin::start();
+    publish(&registry, 1..2, 0);
+    let site = Site::connected(&route(&registry));
+    site.warm("npm:a@1.0.0", KEEP);
+    // This page is never stored, so the registry sees each time that the node reads it.
+    let emptied =
+        Reply::ok(r#"{"versions":{}}"#).with("etag: \"0\"").with("cache-control: no-store");
+    registry.answers("/a", [emptied]);
+    assert!(full_document(&site)["versions"]["1.0.0"].is_object());
+    registry.answers("/b/-/b-1.0.0.tgz", [Reply::ok("other")]);
+    site.client().found("/npm/b/-/b-1.0.0.tgz").unwrap();
+    let before = registry.asked("/a").len();
+    assert!(full_document(&site)["versions"]["1.0.0"].is_object());
+    assert_eq!(registry.asked("/a").len(), before + 1);
+}
+
+#[test]
+fn explain_leaves_no_page_behind_that_was_made_without_its_source() {
+    let registry = Origin::start();
+    publish(&registry, 1..2, 0);
+    let mut site = Site::connected(&(route(&registry) + "serve_stale = '0s'\n"));
+    site.warm("npm:a@1.0.0", KEEP);
+    publish(&registry, 2..3, 0);
+    full_document(&site);
+    wait_until_idle(&site.node);
+    site.restart();
+    site.run(&["explain", "/npm/a", "-H", "Host: first.example"]);
+    assert_eq!(full_document(&site)["versions"].as_object().unwrap().len(), 2);
+}
+
+#[test]
+fn a_document_of_100_mb_keeps_its_withdrawn_version() {
+    if skips_long_test() {
+        return;
+    }
+    let mut registry = Origin::start();
+    publish(&registry, 1..101, 1_000_000);
+    let mut site = Site::connected(&route(&registry));
+    site.warm("npm:a@1.0.0", KEEP);
+    publish(&registry, 2..101, 1_000_000);
+    let assert_lists = |site: &Site, count: usize| {
+        let document = full_document(site);
+        assert_eq!(document["versions"].as_object().unwrap().len(), count);
+        assert_eq!(document["time"]["1.0.0"], PUBLISHED);
+    };
+    assert_lists(&site, 100);
+    assert_lists(&imported_from(&site, &registry), 1);
+    registry.stop();
+    assert_lists(&site, 100);
+    site.go_offline();
+    assert_lists(&site, 1);
+}
