@@ -14,14 +14,17 @@
 
 mod absences;
 mod bundles;
+mod capitalizations;
 mod cluster;
 mod exports;
 mod history;
 mod imports;
 mod late_entries;
+mod long_commands;
 mod node;
 mod operator;
 mod oracle;
+mod other_members;
 mod overtaken;
 mod owners;
 mod pruning;
@@ -46,6 +49,7 @@ use scenario::shrink::shrink;
 use scenario::{Command, HoldTime, Interruption, Scenario, Setup, Step, Target, Variety};
 use straightway_testing::rounds;
 use world::catalog::Repository;
+use world::service::Quota;
 
 /// The seeds are dealt to this many tests, so that they use more than one core.
 const SHARDS: u64 = 2;
@@ -176,6 +180,21 @@ fn a_backup_of_one_of_two_disks_undoes_no_command() {
     for change in [keep(later), Step::Run(0, Command::Remove(earlier))] {
         let steps = vec![Step::AddDisk, keep(earlier), Step::BackUp(0), change, Step::Restore];
         passes(offline_site(1), steps);
+    }
+}
+
+#[test]
+fn a_keep_waits_wherever_the_quota_runs_out() {
+    let tag = Target::Tag(Repository::Model);
+    for members in [1, 3] {
+        for requests in (0..6).step_by(rounds(3, 1)) {
+            let steps = vec![
+                Step::Run(0, Command::Warm(tag, HoldTime::Forever)),
+                Step::MoveTag(Repository::Model.version(2)),
+                Step::ExhaustQuota(1, tag, Quota { requests, is_stated: false }),
+            ];
+            passes(Setup { is_offline: false, ..offline_site(members) }, steps);
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! [`Run`]: takes the steps of a scenario at a site, and checks the invariants after each one.
 mod machines;
+mod quota;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -189,6 +190,7 @@ impl Run {
                 }
             }
             Step::Outage(is_down) => site.service.state().is_down = is_down,
+            Step::ExhaustQuota(pick, target, quota) => self.exhaust_quota(pick, target, quota)?,
             Step::MoveTag(version) => {
                 site.service.state().tags.insert(version.repository, version.number);
                 site.timeline.pass(2 * NAME_LIFETIME);

@@ -44,6 +44,10 @@ pub(crate) struct Network {
     pub(crate) holds_copies: watch::Sender<bool>,
     /// The lists of replicas that this member has asked for reach it only once that changes.
     pub(crate) holds_lists_for: watch::Sender<Option<u64>>,
+    /// This work goes on only once that changes.
+    pub(crate) holds_work: watch::Sender<Option<LongWork>>,
+    /// Whether each member closes the connection when another one sends it an HTTP request.
+    pub(crate) drops_requests: AtomicBool,
     /// What happens to the next message.
     pub(crate) next_fate: Mutex<Fate>,
     random: Mutex<Random>,
@@ -57,6 +61,14 @@ pub(crate) enum Fate {
     Lost,
     /// It is carried out, but the caller gets an error.
     AnswerLost,
+}
+
+/// Work that takes minutes for a large version. The last two are many short messages then, so no timeout ends them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LongWork {
+    Scan,
+    Lookup,
+    Commit,
 }
 
 #[derive(Debug)]
@@ -75,6 +87,8 @@ impl Network {
             next_entry_is_late: AtomicBool::new(false),
             holds_copies: watch::Sender::new(false),
             holds_lists_for: watch::Sender::new(None),
+            holds_work: watch::Sender::new(None),
+            drops_requests: AtomicBool::new(false),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         }
@@ -82,6 +96,10 @@ impl Network {
 
     pub(crate) fn holds_a_copy(&self) -> bool {
         self.holds_copies.receiver_count() > 0
+    }
+
+    async fn wait_while_held(&self, work: LongWork) {
+        drop(self.holds_work.subscribe().wait_for(|held| *held != Some(work)).await);
     }
 
     /// Delays a message, and decides its fate.
@@ -213,6 +231,9 @@ impl SimulatedLink {
         {
             return Err("its disk fails".into());
         }
+        if matches!(call, MemberCall::Inventory(_)) {
+            self.network.wait_while_held(LongWork::Scan).await;
+        }
         let fate = if member == self.id { Fate::Delivered } else { self.network.send().await };
         let process = self.process_of(member).filter(|_| fate != Fate::Lost);
         let (runtime, receiver) = process.ok_or(UNREACHABLE)?;
@@ -321,7 +342,12 @@ impl ClusterLink for SimulatedLink {
         entry: &'a [u8],
         _purge: Option<&'a Purge>,
     ) -> BoxFuture<'a, Result<u64, ClusterError>> {
-        Box::pin(async move { self.publish(Event::Ledger(entry.into())).await.map(|()| 0) })
+        Box::pin(async move {
+            if String::from_utf8_lossy(entry).contains(r#"{"add":"#) {
+                self.network.wait_while_held(LongWork::Commit).await;
+            }
+            self.publish(Event::Ledger(entry.into())).await.map(|()| 0)
+        })
     }
 
     fn records(&self) -> Vec<LegacyRecordEntry> {
@@ -370,6 +396,9 @@ impl ClusterLink for SimulatedLink {
         limit: Duration,
     ) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
         Box::pin(async move {
+            if matches!(call, MemberCall::Stores) {
+                self.network.wait_while_held(LongWork::Lookup).await;
+            }
             let answer = timeout(limit, self.deliver(member, call)).await;
             answer.map_err(|_| "it did not answer in time")?
         })

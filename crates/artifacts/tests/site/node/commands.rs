@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use serde_json::{Value, json};
 use straightway_artifacts::commands::{
     ExportRequest, ImportRequest, PruneReport, PruneRequest, VerifyProgress, VerifyReport,
@@ -142,8 +142,18 @@ impl Node {
 
     /// An `import --keep` whose client sends half of the bundle, and then nothing.
     pub(crate) async fn import_half(&self, bundle: Bytes) {
-        let half = chunks(&bundle.slice(..bundle.len() / 2));
-        drop(self.import(half.chain(stream::pending()), Some(HoldTime::Forever)).await);
+        drop(self.import_with_pause(bundle, std::future::pending()).await);
+    }
+
+    /// An `import --keep` whose client awaits `pause` after half of the bundle.
+    pub(crate) async fn import_with_pause(
+        &self,
+        mut bundle: Bytes,
+        pause: impl Future<Output = ()> + Send,
+    ) -> CommandResult<Vec<KeepSummary>> {
+        let half = chunks(&bundle.split_to(bundle.len() / 2));
+        let rest = stream::once(pause).flat_map(move |()| chunks(&bundle));
+        self.import(half.chain(rest), Some(HoldTime::Forever)).await
     }
 
     async fn import(
@@ -356,12 +366,7 @@ impl Transport for Node {
                         .insert(MIRROR_PATH_HEADER, HeaderValue::from_static(kind.about().path));
                     response
                 }
-                (None, Some(request)) if question.is_some() => {
-                    let mut report = Box::pin(self.proxy.check_stored(&request)).await;
-                    report.members =
-                        self.link.as_ref().map_or(0, |link| link.members().len() as u64);
-                    Response::new(stream::iter([Ok(json!(report).to_string().into())]).boxed())
-                }
+                (None, Some(request)) if question.is_some() => self.check(&request).await,
                 (None, Some(request)) => self.get(&request).await,
                 (None, None) => status(StatusCode::NOT_FOUND),
             };

@@ -1,6 +1,7 @@
 //! The data listener: requests of clients, of `warm` and of other members.
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -13,7 +14,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use serde_json::json;
 use straightway_buffer::Reason;
+use straightway_proxy::explain::{CHECK_COMMAND, EXPLAIN_HEADER};
 use straightway_proxy::{
     ClientInfo, HotBody, HotHit, MEMBER_AUTH_HEADER, ProxyBody, ProxyError, ProxyRequest,
     ProxyResponse,
@@ -47,6 +50,13 @@ impl Node {
 
     pub(super) async fn get(&self, request: &Arc<ProxyRequest>) -> Response<Body> {
         respond(self.proxy.get(request, Extensions::new).await)
+    }
+
+    /// Reports whether the response to `request` is stored.
+    pub(super) async fn check(&self, request: &Arc<ProxyRequest>) -> Response<Body> {
+        let mut report = Box::pin(self.proxy.check_stored(request)).await;
+        report.members = self.link.as_ref().map_or(0, |link| link.members().len() as u64);
+        Response::new(stream::iter([Ok(json!(report).to_string().into())]).boxed())
     }
 
     /// Asks as the program does: the answers that the thread remembers first. `None`: no route takes the request.
@@ -103,18 +113,29 @@ impl Node {
         request: Request<Incoming>,
         cluster: &MemberSettings,
     ) -> io::Result<Response<Body>> {
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
         let sender = parts
             .headers
             .get(MEMBER_AUTH_HEADER)
             .and_then(|proof| proof.to_str().ok()?.parse().ok());
-        if !sender.is_some_and(|sender| cluster.log.connects(sender, cluster.id)) {
+        if cluster.network.drops_requests.load(Ordering::Relaxed)
+            || !sender.is_some_and(|sender| cluster.log.connects(sender, cluster.id))
+        {
             return Err(io::ErrorKind::HostUnreachable.into());
+        }
+        let is_check =
+            parts.headers.get(EXPLAIN_HEADER.0).is_some_and(|command| command == CHECK_COMMAND);
+        if is_check {
+            parts.headers.remove(EXPLAIN_HEADER.0);
+            parts.method = Method::GET;
         }
         let is_read = matches!(parts.method, Method::GET | Method::HEAD);
         let Some(request) = self.proxy_request(parts) else {
             return Ok(status(StatusCode::NOT_FOUND));
         };
+        if is_check {
+            return Ok(self.check(&request).await);
+        }
         let applied = self.proxy.applied_index_header();
         let mut response = if is_read {
             self.get(&request).await

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
+use futures_util::future::join_all;
 use http::Request;
 use http::header::{AUTHORIZATION, HOST};
 use http::request::Parts;
@@ -83,6 +84,22 @@ impl Node {
         Ok(rows.collect())
     }
 
+    /// Whether a scan of the inventory, which begins with `pause`, ends in time and with the answers of all members.
+    pub(crate) async fn scans_all(&self, pause: impl FnOnce() + Send + 'static) -> bool {
+        let name = Repository::Model.name().parse().expect("a name");
+        let scan = self.artifacts.with_inventory(move |inventory| {
+            pause();
+            inventory.for_each_artifact(&name, drop)
+        });
+        scan.await.is_ok_and(|((), missing_members)| missing_members.is_empty())
+    }
+
+    /// What an offline S3 listing learns about a file. `None` fails the listing.
+    pub(crate) async fn can_serve(&self, repository: Repository, path: &str) -> Option<bool> {
+        let request = self.proxy_request(client_request(repository, path, None)).expect("a route");
+        self.proxy.can_serve(&request).await
+    }
+
     pub(crate) fn health(&self) -> KeepHealth {
         let keeps = &self.artifacts.keeps;
         let shortages = keeps.shortages().into_iter();
@@ -160,6 +177,14 @@ impl Node {
     /// Has a client store an object that has nothing to do with a mirror.
     pub(crate) async fn store_other(&self) {
         self.disks.first().store("other", Bytes::new()).await.expect("room");
+    }
+
+    /// Has clients store this many empty objects.
+    pub(crate) async fn store_others(&self, count: u64) {
+        let store = |number| async move {
+            self.disks.first().store(&format!("other-{number}"), Bytes::new()).await.expect("room");
+        };
+        join_all((0..count).map(store)).await;
     }
 
     /// Has clients store other objects, until twice the cache's size has passed through.

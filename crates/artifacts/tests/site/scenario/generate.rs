@@ -9,7 +9,7 @@ use super::{
 };
 use crate::cluster::link::Fate;
 use crate::world::catalog::{Repository, VERSIONS, Version};
-use crate::world::service::LateAnswer;
+use crate::world::service::{LateAnswer, Quota};
 
 const YEAR_SECONDS: i64 = 365 * 24 * 3600;
 /// Few are large, because a step takes about the square of the size.
@@ -43,6 +43,7 @@ pub(crate) fn generate(seed: u64) -> Scenario {
     }
     scenario.steps.extend(pruning);
     scenario.steps.extend(generator.slip());
+    scenario.steps.extend(generator.low_quota());
     scenario
 }
 
@@ -144,6 +145,19 @@ impl Generator {
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Sometimes a keep of a tag's new version, for which the quota may not suffice.
+    fn low_quota(&mut self) -> Vec<Step> {
+        let version = self.version();
+        if self.setup.is_offline
+            || matches!(version.repository, Repository::Own | Repository::Large)
+            || self.random.one_in(2)
+        {
+            return Vec::new();
+        }
+        let quota = Quota { requests: self.random.below(6), is_stated: self.random.one_in(2) };
+        vec![Step::MoveTag(version), Step::ExhaustQuota(self.pick(), self.target(version), quota)]
     }
 
     /// Sometimes replaces the last steps by updates or by an `export --kept`, so that the scenario gets no longer.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::cluster::link::Fate;
 use crate::world::catalog::{Repository, Version};
-use crate::world::service::LateAnswer;
+use crate::world::service::{LateAnswer, Quota};
 
 /// The most members of a site.
 pub(crate) const MAX_MEMBERS: usize = 5;
@@ -87,6 +87,8 @@ pub(crate) enum Step {
 
     /// Whether the service is down from now on.
     Outage(bool),
+    /// The service's quota runs out during a `warm --keep`, for longer than a lease lasts.
+    ExhaustQuota(Pick, Target, Quota),
     MoveTag(Version),
     Withdraw(Version),
     /// The hub revokes the guest's login, and the guest asks this member for the gated model.
@@ -209,6 +211,7 @@ impl Step {
             Self::Run(_, command)
             | Self::Interrupt(_, command, ..)
             | Self::WrongClock(_, _, Some(command)) => vec![command],
+            Self::ExhaustQuota(_, target, _) => vec![Command::Warm(target, HoldTime::Forever)],
             Self::Overtake(_, _, version, _) => {
                 vec![Command::Import(version, Some(HoldTime::Forever))]
             }

@@ -1,6 +1,7 @@
 //! A hub, an image registry and an npm registry in one server, at two addresses.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use data_encoding::BASE64;
 use parking_lot::{Mutex, MutexGuard};
@@ -9,6 +10,7 @@ use sha2::{Digest as _, Sha512};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
 use super::catalog::{File, MANIFEST_TYPE, Repository, Version};
+use super::wall_clock::simulated;
 
 /// The login with which the operator warms the gated model.
 pub(crate) const OPERATOR_LOGIN: &str = "Bearer operator";
@@ -50,8 +52,18 @@ impl LateAnswer {
     }
 }
 
+/// What is left of the service's quota.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Quota {
+    pub(crate) requests: u64,
+    /// Whether each response states it. Otherwise it ends without warning, as if another site had used it up.
+    pub(crate) is_stated: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ServiceState {
+    /// With the simulated time at which it is lifted.
+    pub(crate) quota: Option<(Quota, Duration)>,
     /// How it answers the downloads of files for now.
     pub(crate) late_answer: Option<LateAnswer>,
     holds: Vec<Hold>,
@@ -73,7 +85,7 @@ impl Service {
     pub(crate) fn start() -> Self {
         let state = Arc::<Mutex<ServiceState>>::default();
         let servers = [state.clone(), state.clone()]
-            .map(|state| Origin::unrecorded(move |asked| state.lock().answer(asked)));
+            .map(|state| Origin::unrecorded(move |asked| state.lock().answer_within_quota(asked)));
         Self { servers, state }
     }
 
@@ -97,8 +109,25 @@ impl ServiceState {
         repository.version(self.tags.get(&repository).copied().unwrap_or_default())
     }
 
+    fn answer_within_quota(&mut self, asked: &Asked) -> Reply {
+        let Some((quota, end)) = self.quota.as_mut().filter(|(_, end)| simulated() < *end) else {
+            return self.answer(asked);
+        };
+        let is_refused = quota.requests == 0;
+        quota.requests = quota.requests.saturating_sub(1);
+        let seconds = end.saturating_sub(simulated()).as_secs() + 1;
+        let field = format!("ratelimit: \"all\";r={};t={seconds}", quota.requests);
+        if is_refused {
+            Reply::status(429).with(field)
+        } else if quota.is_stated {
+            self.answer(asked).with(field)
+        } else {
+            self.answer(asked)
+        }
+    }
+
     fn answer(&mut self, asked: &Asked) -> Reply {
-        let path = asked.target.split('?').next().unwrap_or_default();
+        let path = asked.target.split('?').next().unwrap_or_default().to_ascii_lowercase();
         let found = Repository::ALL.into_iter().find_map(|repository| {
             Some((repository, path.split_once(&format!("/{}", repository.path()))?.1))
         });
@@ -146,7 +175,7 @@ impl ServiceState {
         let Some(version) = self.resolve(model, segments.next().unwrap_or("main")) else {
             return Some(Reply::status(404).with("x-error-code: RevisionNotFound"));
         };
-        if model == Repository::Gated && action == "resolve" {
+        if model == Repository::Gated && matches!(action, "resolve" | "auth-check") {
             let refusal = |status| Some(Reply::status(status).with("x-error-code: GatedRepo"));
             match asked.field("authorization") {
                 None => return refusal(401),
@@ -160,7 +189,8 @@ impl ServiceState {
         let commit = version.revision();
         match action {
             "revision" => Some(document(&json!({ "id": model.path(), "sha": commit }))),
-            "tree" => Some(document(&version.files().iter().map(tree_entry).collect())),
+            "auth-check" => Some(Reply::ok("OK")),
+            "tree" => list_page(asked, version),
             "resolve" => {
                 let name = segments.next()?;
                 let file = version.files().iter().find(|file| file.name == name)?;
@@ -214,10 +244,23 @@ fn namesake(rest: &str) -> Reply {
     document(&json!({ "sha": NAMESAKE_COMMIT }))
 }
 
-fn tree_entry(file: &File) -> Value {
+/// Each file has a page of its own. A gate masks the digests.
+fn list_page(asked: &Asked, version: Version) -> Option<Reply> {
+    let (first_page, cursor) = asked.target.split_once("&cursor=").unwrap_or((&asked.target, "0"));
+    let index: usize = cursor.parse().ok()?;
+    let file = version.files().get(index)?;
     let size = file.bytes.len();
-    let lfs = json!({ "oid": file.digest, "size": size });
-    json!({ "type": "file", "oid": file.digest[..40], "size": size, "path": file.name, "lfs": lfs })
+    let is_masked =
+        version.repository == Repository::Gated && asked.field("authorization").is_none();
+    let digest = if is_masked { "*".repeat(64) } else { file.digest.clone() };
+    let lfs = json!({ "oid": digest, "size": size });
+    let page = document(
+        &json!([{ "type": "file", "oid": file.digest[..40], "size": size, "path": file.name, "lfs": lfs }]),
+    );
+    let next = index + 1;
+    let link =
+        format!("link: <http://{}{first_page}&cursor={next}>; rel=\"next\"", asked.field("host")?);
+    Some(if next < version.files().len() { page.with(link) } else { page })
 }
 
 fn document(value: &Value) -> Reply {

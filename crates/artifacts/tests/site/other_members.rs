@@ -1,0 +1,57 @@
+//! What a member concludes from the answer of another one.
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Method};
+use straightway_artifacts::warm::Transport as _;
+use straightway_proxy::{HIDDEN_FAILURE_HEADER, WARM_HEADER};
+
+use crate::node::start::NAME_LIFETIME;
+use crate::scenario::{Command, HoldTime, Setup, Target};
+use crate::site::Site;
+use crate::world::catalog::Repository;
+use crate::{ONE_TEST, offline_site};
+
+#[test]
+fn a_file_does_not_count_as_absent_if_the_call_to_its_owner_fails() {
+    let _alone = ONE_TEST.lock();
+    let site = Site::start(offline_site(3)).expect("a cluster");
+    site.timeline.pass(Duration::from_secs(2));
+    let path = &Repository::Model.version(0).files()[0].path;
+    let can_serve = |index: usize| {
+        let asking = site.machines[index]
+            .spawn(|node| async move { node.can_serve(Repository::Model, path).await });
+        site.finish(asking).expect("an end")
+    };
+    assert_eq!([0, 1, 2].map(can_serve), [Some(false); 3]);
+    site.network.drops_requests.store(true, Ordering::Relaxed);
+    let answers = [0, 1, 2].map(can_serve);
+    assert!(answers.iter().flatten().count() <= 1, "only the owner can know: {answers:?}");
+}
+
+#[test]
+fn withdrawn_content_from_another_member_is_no_outage_for_warm() {
+    let _alone = ONE_TEST.lock();
+    let model = Repository::Model;
+    // One of them is the owner.
+    for loser in 0..3 {
+        let site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a cluster");
+        site.succeeds(0, Command::Warm(Target::Tag(model), HoldTime::Forever));
+        site.service.state().withdrawn.insert(model.version(0));
+        site.timeline.pass(2 * NAME_LIFETIME);
+        for index in 0..3 {
+            site.lose_keys(
+                loser,
+                site.keys(loser).into_iter().filter(|key| key.contains(&model.tag_path())),
+            );
+            let asking = site.machines[index].spawn(|node| async move {
+                let mut fields = HeaderMap::new();
+                fields.insert(WARM_HEADER, HeaderValue::from_static("?1"));
+                let path = model.at_node(&model.tag_path());
+                let reply = node.send(Method::GET, &path, fields).await.expect("a reply");
+                (reply.status().as_u16(), reply.headers().get(HIDDEN_FAILURE_HEADER).cloned())
+            });
+            assert_eq!(site.finish(asking), Some((200, None)), "at {index}, lost by {loser}");
+        }
+    }
+}
