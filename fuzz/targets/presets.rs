@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use straightway_mirrors::{
     Client, GitPost, HubRepository, HubRequest, IndexEntry, LfsBatch, LfsBatchResponse, LfsObject,
-    ListedFile, ListingScanner, Origin, PRESETS, Preset, XetFile, XetRequest, announce_xet,
+    ListedFile, ListingScanner, Origin, PRESETS, Preset, Search, XetFile, XetRequest, announce_xet,
 };
 
 const HEADERS: [&str; 8] = [
@@ -26,11 +26,16 @@ const ORIGINS: [Origin<'_>; 2] = [
     Origin { host: "index.example", path: "/a/+simple/" },
 ];
 
+fn run(search: Search, document: &[u8], step: usize, entry: &mut IndexEntry) {
+    let mut reader = search.format.reader();
+    document.chunks(step).for_each(|piece| reader.feed(piece));
+    search.run(&reader.finish().expect("a short document"), entry);
+}
+
 fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> IndexEntry {
     let mut entry = IndexEntry::default();
-    for mut lookup in preset.lookups(path, &format!("/{path}")) {
-        document.chunks(step).for_each(|piece| lookup.search.feed(piece));
-        lookup.search.finish(&mut entry);
+    for lookup in preset.lookups(path, &format!("/{path}")) {
+        run(lookup.search, document, step, &mut entry);
     }
     entry
 }
@@ -122,9 +127,8 @@ fn read_lfs(client: &Client<'_>, document: &[u8]) {
 fn search_in(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> [IndexEntry; 3] {
     ["InRelease", "Packages", "Packages.gz"].map(|index| {
         let mut entry = IndexEntry::default();
-        if let Some(mut search) = preset.search_in(index, path, &format!("/{path}")) {
-            document.chunks(step).for_each(|piece| search.feed(piece));
-            search.finish(&mut entry);
+        if let Some(search) = preset.search_in(index, path, &format!("/{path}")) {
+            run(search, document, step, &mut entry);
         }
         entry
     })

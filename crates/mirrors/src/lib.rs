@@ -17,6 +17,8 @@ mod document;
 mod entry;
 mod hub;
 mod hub_path;
+mod index_table;
+mod install_plan;
 mod kind;
 mod lfs;
 mod lookup;
@@ -40,11 +42,14 @@ pub use hub::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, raw_pointer, raw_to_resolve_path,
 };
+pub use index_table::{IndexFormat, IndexReader, IndexTable};
+pub use install_plan::{Guess, InstallItem, InstallPlan};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use lookup::{IndexEntry, IndexLookup, Search};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::{ArtifactName, NameError};
 pub use preset::{Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService};
+pub use presets::npm_table::ChosenVersion;
 pub use presets::{PRESETS, find_preset};
 pub use project_page::ProjectFile;
 pub use read_only::ReadOnlyPost;

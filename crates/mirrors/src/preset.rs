@@ -312,6 +312,11 @@ pub trait Preset: fmt::Debug + Sync {
         Vec::new()
     }
 
+    /// Whether an [`InstallPlan`](crate::InstallPlan) can tell what the service's clients will ask for.
+    fn has_install_plans(&self) -> bool {
+        false
+    }
+
     /// Whether the service is a model hub, with lists of files, Xet and Git LFS.
     fn is_hub(&self) -> bool {
         ArtifactShape::of(self) == Some(ArtifactShape::Model)
@@ -355,12 +360,7 @@ pub trait Preset: fmt::Debug + Sync {
     /// Creates a search for the entry of the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it
     /// appears in rewritten links. Returns `None` if the index cannot be searched. The caller must then assume that any index update may
     /// have changed the file.
-    fn search_in(
-        &self,
-        _index_path: &str,
-        _path: &str,
-        _node_path: &str,
-    ) -> Option<Box<dyn Search>> {
+    fn search_in(&self, _index_path: &str, _path: &str, _node_path: &str) -> Option<Search> {
         None
     }
 

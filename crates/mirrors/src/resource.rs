@@ -19,7 +19,7 @@ pub enum StorageForm {
     /// The body is stored unchanged, keyed by its SHA-256 if the service provides one, so that identical files share one copy. Use this
     /// only if the service computes digests itself. Otherwise, a publisher could read private content by claiming its digest.
     Blob,
-    /// The body may be fetched compressed. It is decompressed and optionally rewritten before it is stored. `Range` headers are ignored.
+    /// The body is fetched and stored compressed, and optionally rewritten in between. `Range` headers are ignored.
     Document(Option<Rewrite>),
 }
 
@@ -69,7 +69,7 @@ impl Resource {
         Self::new(FreshnessClass::Revalidate, StorageForm::File)
     }
 
-    /// Returns the caching policy for a mutable index document, which is stored decompressed and optionally rewritten.
+    /// Returns the caching policy for a mutable index document, which is stored compressed and optionally rewritten.
     pub(crate) fn index(rewrite: Option<Rewrite>) -> Self {
         Self::new(FreshnessClass::Revalidate, StorageForm::Document(rewrite))
     }

@@ -281,6 +281,7 @@ impl Proxy {
                 let result = self.mirrors.query_with_fallback(request, body).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
+            let body = self.mirrors.watch_for_audit(request, body);
             if let Some(post) = post
                 && extensions.get::<ReadOnlyClient>().is_some()
             {

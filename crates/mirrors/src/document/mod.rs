@@ -2,7 +2,6 @@
 //!
 //! Documents can be 40 MB, so they are not fully parsed. [`json`] and [`html`] only locate the links.
 mod codec;
-pub(crate) mod elements;
 mod entries;
 mod filter;
 mod gzip;

@@ -1,6 +1,7 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
 use crate::digest::{Algorithm, Digest, is_hex};
-use crate::lookup::{IndexEntry, Search, search_file_prefix, search_lines};
+use crate::index_table::{IndexFormat, RowScanner, scan_file_prefix, scan_lines, text_of};
+use crate::lookup::{IndexEntry, Search};
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode};
 use crate::resource::{FreshnessClass, Resource};
 use crate::subject::RequestedArtifact;
@@ -19,6 +20,22 @@ const POOL_FAMILY: &str = "";
 const MAX_DEPTH: usize = 4;
 const MAX_INDEXED_FILES: usize = 4096;
 const MAX_NAME_BYTES: usize = 256;
+
+/// Rows by a file's path, with its SHA-256.
+const RELEASE: IndexFormat = IndexFormat {
+    name: "Release",
+    scanner: || {
+        scan_lines(|line, table| {
+            if let Some((digest, path)) = parse_release_line(line) {
+                table.push(path, [digest.hex().as_bytes()]);
+            }
+        })
+    },
+};
+const PACKAGES: IndexFormat =
+    IndexFormat { name: "Packages", scanner: || scan_file_prefix(false, scan_packages()) };
+const PACKAGES_GZ: IndexFormat =
+    IndexFormat { name: "Packages.gz", scanner: || scan_file_prefix(true, scan_packages()) };
 
 #[derive(Debug)]
 pub(super) struct Apt;
@@ -137,20 +154,18 @@ impl Preset for Apt {
         })
     }
 
-    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Box<dyn Search>> {
+    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
         let name = file_name(index_path);
         if self.classify(path, "")?.class == FreshnessClass::Immutable {
-            let is_searchable = matches!(name, "Packages" | "Packages.gz");
-            return is_searchable.then(|| {
-                search_file_prefix(name != "Packages", search_packages(index_path, path))
-            });
+            let format = [PACKAGES, PACKAGES_GZ].into_iter().find(|format| format.name == name)?;
+            return Some(search_packages(format, index_path, path));
         }
         let member =
             path.strip_prefix(parent(index_path)).filter(|member| *member != "Release.gpg")?;
         let member = percent_decode(member).into_owned();
-        Some(search_lines(move |line| {
-            let (digest, _) = parse_release_line(line).filter(|(_, name)| *name == member)?;
-            Some(IndexEntry::new(None, Some(digest)))
+        Some(Search::new(RELEASE, move |table| {
+            let [hex] = table.text_row(&member)?;
+            Some(IndexEntry::new(None, Digest::from_hex(Algorithm::Sha256, hex)))
         }))
     }
 
@@ -185,30 +200,42 @@ fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
 
 /// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index_path`. A stanza matches if its `Filename` is
 /// a suffix of `path`. `Filename` is relative to the repository URL in apt's sources, which the node does not know.
-fn search_packages(index_path: &str, path: &str) -> Box<dyn Search> {
+fn search_packages(format: IndexFormat, index_path: &str, path: &str) -> Search {
     let index_path = format!("/{}", percent_decode(index_path));
     let path = format!("/{}", percent_decode(path));
-    let mut filename_matches = false;
-    let mut digest = None;
-    search_lines(move |line| {
-        let field_value =
-            |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
-        if line.trim_ascii().is_empty() {
-            filename_matches = false;
-            digest = None;
-        } else if let Some(name) = field_value(b"Filename:") {
-            let name = name.trim_start_matches("./");
-            let root = path.strip_suffix(name).filter(|root| root.ends_with('/'));
+    Search::new(format, move |table| {
+        table.rows_of(file_name(&path)).find_map(|row| {
+            let [name, hex] = row.map(text_of);
+            let root = path.strip_suffix(name).filter(|root| root.ends_with('/'))?;
             // Check that the index and the package are in the same repository. Another repository on this origin may have a different file
             // with the same name.
-            let relative_index = root.and_then(|root| index_path.strip_prefix(root));
-            filename_matches = relative_index.is_some_and(|relative_index| {
-                relative_index.starts_with("dists/") || name.starts_with(parent(relative_index))
-            });
-        } else if let Some(hex) = field_value(b"SHA256:") {
-            digest = Digest::from_hex(Algorithm::Sha256, hex);
+            let relative_index = index_path.strip_prefix(root)?;
+            let digest = Digest::from_hex(Algorithm::Sha256, hex)?;
+            (relative_index.starts_with("dists/") || name.starts_with(parent(relative_index)))
+                .then(|| IndexEntry::new(None, Some(digest)))
+        })
+    })
+}
+
+/// Makes rows by a package's file name, with its `Filename` and its SHA-256.
+fn scan_packages() -> RowScanner {
+    let mut path = String::new();
+    let mut hex = String::new();
+    scan_lines(move |line, table| {
+        let field_value = |field: &[u8]| Some(text_of(line.strip_prefix(field)?.trim_ascii()));
+        if let Some(value) = field_value(b"Filename:") {
+            value.trim_start_matches("./").clone_into(&mut path);
+        } else if let Some(value) = field_value(b"SHA256:") {
+            value.clone_into(&mut hex);
         }
-        (filename_matches && digest.is_some()).then(|| IndexEntry::new(None, digest.take()))
+        let is_complete = !path.is_empty() && !hex.is_empty();
+        if is_complete {
+            table.push(file_name(&path), [path.as_bytes(), hex.as_bytes()]);
+        }
+        if is_complete || line.trim_ascii().is_empty() {
+            path.clear();
+            hex.clear();
+        }
     })
 }
 

@@ -5,7 +5,8 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{IndexEntry, IndexLookup, Search, search_document, search_lines};
+use crate::index_table::{IndexFormat, scan_lines};
+use crate::lookup::{IndexEntry, IndexLookup, Search, search_document};
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -18,6 +19,17 @@ const DOWNLOAD_PREFIX: &str = "-/crates";
 /// URL.
 const MAX_WORD_BYTES: usize = 256;
 const MAX_TEMPLATE_BYTES: usize = 2048;
+/// Rows by version, with the checksum.
+const INDEX_FILE: IndexFormat = IndexFormat {
+    name: "crate",
+    scanner: || {
+        scan_lines(|line, table| {
+            if let Ok(Release { vers, cksum }) = serde_json::from_slice(line) {
+                table.push(&vers, [cksum.as_bytes()]);
+            }
+        })
+    },
+};
 
 #[derive(Debug)]
 pub(super) struct Crates;
@@ -132,12 +144,7 @@ impl Preset for Crates {
         })
     }
 
-    fn search_in(
-        &self,
-        _index_path: &str,
-        path: &str,
-        _node_path: &str,
-    ) -> Option<Box<dyn Search>> {
+    fn search_in(&self, _index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
         parse_download_path(path).map(|(_, version)| search_index(version))
     }
 
@@ -151,12 +158,10 @@ impl Preset for Crates {
 }
 
 /// Finds the checksum of a version in the index file of its crate.
-fn search_index(version: String) -> Box<dyn Search> {
-    search_lines(move |line| {
-        memchr::memmem::find(line, version.as_bytes())?;
-        let release: Release = serde_json::from_slice(line).ok()?;
-        let digest = Digest::from_hex(Algorithm::Sha256, &release.cksum);
-        (release.vers == version).then(|| IndexEntry::new(None, digest))
+fn search_index(version: String) -> Search {
+    Search::new(INDEX_FILE, move |table| {
+        let [checksum] = table.text_row(&version)?;
+        Some(IndexEntry::new(None, Digest::from_hex(Algorithm::Sha256, checksum)))
     })
 }
 

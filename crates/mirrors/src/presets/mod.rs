@@ -9,8 +9,10 @@ mod hub_access;
 mod hub_writes;
 mod huggingface;
 mod maven;
-mod npm;
+pub(crate) mod npm;
+pub(crate) mod npm_table;
 mod pypi;
+mod pypi_table;
 
 pub(crate) use self::docker::OLLAMA;
 use crate::preset::Preset;

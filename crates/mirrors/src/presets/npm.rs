@@ -1,10 +1,10 @@
 //! npm registries.
 use http::Response;
-use serde::Deserialize;
 
-use crate::digest::{Algorithm, Digest, is_hex};
+use super::npm_table::{search_package, version_entry};
+use crate::digest::is_hex;
 use crate::document::Rewrite;
-use crate::lookup::{IndexEntry, IndexLookup, Search, search_around, search_document};
+use crate::lookup::{IndexLookup, Search, search_document};
 use crate::preset::{
     Origin, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, no_store_response,
     percent_decode,
@@ -14,27 +14,13 @@ use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
 
-const DIST: &[u8] = b"\"dist\"";
-const ACCEPT_FULL: &str = "application/json";
+pub(crate) const ACCEPT_FULL: &str = "application/json";
 const ABBREVIATED_TYPE: &str = "application/vnd.npm.install-v1+json";
 const ACCEPT_ABBREVIATED: &str =
     "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
 
 #[derive(Debug)]
 pub(super) struct Npm;
-
-/// The registry's JSON metadata for one package version.
-#[derive(Deserialize)]
-struct Version {
-    dist: Dist,
-}
-
-#[derive(Deserialize)]
-struct Dist {
-    tarball: Option<String>,
-    integrity: Option<String>,
-    shasum: Option<String>,
-}
 
 impl Preset for Npm {
     fn about(&self) -> &'static PresetInfo {
@@ -158,20 +144,17 @@ impl Preset for Npm {
             return Vec::new();
         };
         let package = name.replace('/', "%2f");
-        let version_search = search_document(|bytes, _| {
-            Some(serde_json::from_slice::<Version>(bytes).ok()?.dist.into())
-        });
         vec![
             IndexLookup {
                 path: format!("{package}/{version}"),
                 resource: document_resource(ACCEPT_FULL),
-                search: version_search,
+                search: search_document(|document, _| version_entry(document)),
             },
             // Fall back to the whole package's metadata, because some registries have no per-version document.
             IndexLookup {
                 path: package,
                 resource: document_resource(ACCEPT_ABBREVIATED),
-                search: search_package(&name, &version),
+                search: search_package(tarball_name(&name, &version)),
             },
         ]
     }
@@ -192,13 +175,13 @@ impl Preset for Npm {
         }
     }
 
-    fn search_in(
-        &self,
-        _index_path: &str,
-        path: &str,
-        _node_path: &str,
-    ) -> Option<Box<dyn Search>> {
-        parse_tarball_path(path).map(|(name, version)| search_package(&name, &version))
+    fn search_in(&self, _index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
+        parse_tarball_path(path)
+            .map(|(name, version)| search_package(tarball_name(&name, &version)))
+    }
+
+    fn has_install_plans(&self) -> bool {
+        true
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
@@ -218,7 +201,7 @@ fn package_of(path: &str) -> &str {
 }
 
 /// Whether this is `NAME` or `@SCOPE/NAME`.
-fn is_package(name: &str) -> bool {
+pub(crate) fn is_package(name: &str) -> bool {
     let is_valid_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
     match name.strip_prefix('@') {
         Some(scoped) => scoped.split_once('/').is_some_and(|(scope, name)| {
@@ -228,25 +211,9 @@ fn is_package(name: &str) -> bool {
     }
 }
 
-/// Creates a search for the tarball URL and digest of `version` in the package's metadata document.
-fn search_package(name: &str, version: &str) -> Box<dyn Search> {
-    let tarball_suffix = format!("/{}-{version}.tgz", file_name(name));
-    search_around(tarball_suffix.clone(), move |bytes, match_offset| {
-        let start = memchr::memmem::rfind(&bytes[..match_offset], DIST)? + DIST.len();
-        let value = bytes[start..].trim_ascii_start().strip_prefix(b":")?;
-        let dist: Dist = serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
-        dist.tarball.as_ref()?.contains(&tarball_suffix).then(|| dist.into())
-    })
-}
-
-impl From<Dist> for IndexEntry {
-    fn from(dist: Dist) -> Self {
-        let mut hashes = dist.integrity.as_deref().unwrap_or_default().split_whitespace();
-        let digest = hashes
-            .find_map(|hash| Digest::from_base64(Algorithm::Sha512, hash.strip_prefix("sha512-")?))
-            .or_else(|| Digest::from_hex(Algorithm::Sha1, dist.shasum.as_deref()?));
-        Self::new(dist.tarball, digest)
-    }
+/// The usual file name of a version's tarball.
+pub(crate) fn tarball_name(package: &str, version: &str) -> String {
+    format!("{}-{version}.tgz", file_name(package))
 }
 
 fn document_resource(accept: &'static str) -> Resource {
@@ -260,7 +227,7 @@ fn is_named_by_hash(path: &str) -> bool {
 }
 
 /// Parses a tarball path, `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`, into the package name and version.
-fn parse_tarball_path(path: &str) -> Option<(String, String)> {
+pub(crate) fn parse_tarball_path(path: &str) -> Option<(String, String)> {
     let (package_path, file) = path.rsplit_once("/-/")?;
     let mut segments = package_path.rsplit('/');
     let unscoped_name = segments.next()?;

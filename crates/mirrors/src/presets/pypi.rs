@@ -1,11 +1,8 @@
 //! Python package indexes (PEP 503 and 691).
-use serde_json::Value;
-
+use super::pypi_table::{METADATA_SUFFIX, search_page};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::document::elements::JsonElements;
-use crate::document::html::{HtmlScanner, HtmlToken, attribute};
-use crate::lookup::{IndexEntry, IndexLookup, Search};
+use crate::lookup::{IndexLookup, Search};
 use crate::preset::{
     Origin, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
     with_trailing_slash,
@@ -23,8 +20,6 @@ const JSON_TYPES: [&str; 2] =
 const ACCEPT_JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 const ARCHIVE_EXTENSIONS: [&str; 7] =
     [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
-/// The suffix appended to an archive's file name to get its metadata file (PEP 658).
-const METADATA_SUFFIX: &str = ".metadata";
 /// The [`IndexRelations`] group name for pip's `--find-links` pages. A group associates index pages with the files that they may list. Every file
 /// is in this group, because these pages may link to any project.
 const ANY_PROJECT: &str = "";
@@ -176,12 +171,11 @@ impl Preset for PyPi {
         let pages = ["simple/", ""]
             .into_iter()
             .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
-        let search = || Box::new(ProjectPageSearch::new(node_path));
         pages
             .map(|path| IndexLookup {
                 path,
                 resource: page_resource(ACCEPT_JSON),
-                search: search(),
+                search: search_page(node_path),
             })
             .collect()
     }
@@ -219,13 +213,8 @@ impl Preset for PyPi {
         Some(IndexRelations { belongs_to, ..IndexRelations::default() })
     }
 
-    fn search_in(
-        &self,
-        _index_path: &str,
-        _path: &str,
-        node_path: &str,
-    ) -> Option<Box<dyn Search>> {
-        Some(Box::new(ProjectPageSearch::new(node_path)))
+    fn search_in(&self, _index_path: &str, _path: &str, node_path: &str) -> Option<Search> {
+        Some(search_page(node_path))
     }
 }
 
@@ -297,107 +286,4 @@ fn normalize_name(name: &str) -> Option<String> {
     let is_alphanumeric =
         words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     (is_alphanumeric && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
-}
-
-/// Finds a file's link and digest in a project page whose links have already been rewritten to point to the node.
-struct ProjectPageSearch {
-    target: WantedFile,
-    /// The JSON or HTML scanner, chosen by the page's first non-whitespace byte. `None` until that byte arrives.
-    scanner: Option<PageScanner>,
-    result: Option<IndexEntry>,
-}
-
-enum PageScanner {
-    Html(HtmlScanner),
-    Json(JsonElements),
-}
-
-struct WantedFile {
-    /// The decoded path of the archive.
-    archive_path: String,
-    /// True if the search is for the archive's `.metadata` file rather than the archive itself.
-    is_metadata: bool,
-}
-
-impl ProjectPageSearch {
-    fn new(target: &str) -> Self {
-        let path = percent_decode(target);
-        let archive_path = path.trim_end_matches(METADATA_SUFFIX).to_owned();
-        let target = WantedFile { is_metadata: archive_path != path, archive_path };
-        Self { target, scanner: None, result: None }
-    }
-}
-
-impl WantedFile {
-    /// If `url` points to the wanted archive, returns the link to that archive or to its `.metadata` file.
-    fn link(&self, url: &str) -> Option<String> {
-        let url = url.split('#').next()?;
-        let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-        let suffix = if self.is_metadata { METADATA_SUFFIX } else { "" };
-        (percent_decode(path) == self.archive_path).then(|| format!("{path}{suffix}{query}"))
-    }
-
-    fn find_in_tag(&self, tag: &[u8]) -> Option<IndexEntry> {
-        let href = attribute(tag, "href")?;
-        let link = self.link(&href)?;
-        let hash = if self.is_metadata {
-            let names = ["data-core-metadata", "data-dist-info-metadata"];
-            names.into_iter().find_map(|name| attribute(tag, name)).map(String::from)
-        } else {
-            href.split_once('#').map(|(_, hash)| hash.to_owned())
-        };
-        let digest = hash.and_then(|hash| {
-            hash.split('&').find_map(|parameter| parameter.replacen('=', ":", 1).parse().ok())
-        });
-        Some(IndexEntry::new(Some(link), digest))
-    }
-
-    fn find_in_element(&self, element: &[u8]) -> Option<IndexEntry> {
-        // Skip most elements without parsing them, by first searching for the end of the file name. Use only the trailing characters that
-        // are never escaped in URLs or JSON.
-        let is_never_escaped =
-            |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
-        memchr::memmem::find(
-            element,
-            self.archive_path.rsplit(|character| !is_never_escaped(character)).next()?.as_bytes(),
-        )?;
-        let file: Value = serde_json::from_slice(element).ok()?;
-        let link = self.link(file.get("url")?.as_str()?)?;
-        let hash_fields: &[&str] =
-            if self.is_metadata { &["core-metadata", "dist-info-metadata"] } else { &["hashes"] };
-        let hashes = hash_fields.iter().find_map(|name| file.get(name));
-        let digest = ["sha256", "sha512", "sha1"]
-            .into_iter()
-            .find_map(|name| format!("{name}:{}", hashes?.get(name)?.as_str()?).parse().ok());
-        Some(IndexEntry::new(Some(link), digest))
-    }
-}
-
-impl Search for ProjectPageSearch {
-    fn feed(&mut self, bytes: &[u8]) {
-        let Self { target, scanner, result } = self;
-        if let (None, Some(first_byte)) = (&scanner, bytes.trim_ascii_start().first()) {
-            *scanner = Some(match first_byte {
-                b'{' => PageScanner::Json(JsonElements::default()),
-                _ => PageScanner::Html(HtmlScanner::default()),
-            });
-        }
-        match scanner.as_mut().filter(|_| result.is_none()) {
-            Some(PageScanner::Html(html_scanner)) => html_scanner.push(bytes, |piece| {
-                if let (HtmlToken::Tag(tag), None) = (piece, &result) {
-                    *result = target.find_in_tag(tag);
-                }
-            }),
-            Some(PageScanner::Json(elements)) => elements.push(bytes, |element| {
-                if result.is_none() {
-                    *result = target.find_in_element(element);
-                }
-            }),
-            None => {}
-        }
-    }
-
-    fn finish(self: Box<Self>, entry: &mut IndexEntry) -> bool {
-        entry.merge(self.result)
-    }
 }

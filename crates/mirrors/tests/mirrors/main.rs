@@ -7,6 +7,7 @@ mod digests;
 mod entries;
 mod filter;
 mod hubs;
+mod install_plans;
 mod lists;
 mod names;
 mod page_writer;

@@ -3,7 +3,7 @@ use straightway_mirrors::{IndexEntry, Origin, PRESETS, Rewrite, find_preset};
 
 use crate::table::{
     CHANGING_FILE, INDEX, PACKAGE, PASSED, SHA256, assert_found, assert_kind, assert_promise,
-    filled, located, lookup_paths, preset, resource,
+    filled, located, lookup_paths, preset, read_table, resource,
 };
 
 #[test]
@@ -296,12 +296,11 @@ fn crates_fills_in_the_link_as_cargo_does() {
 #[test]
 fn a_search_skips_an_overlong_record() {
     let line = |digits: &str| format!("{{\"vers\":\"1.0.0\",\"cksum\":\"{digits}\"}}\n");
-    let mut search = preset("crates").lookups("-/crates/a/1.0.0/download", "").remove(0).search;
-    for piece in [" ".repeat(5 << 20), line(&"0".repeat(64)), line(SHA256)] {
-        search.feed(piece.as_bytes());
-    }
+    let search = preset("crates").lookups("-/crates/a/1.0.0/download", "").remove(0).search;
+    let index = [" ".repeat(5 << 20), line(&"0".repeat(64)), line(SHA256)].concat();
+    let table = read_table(search.format, index.as_bytes(), 5 << 20);
     let mut entry = IndexEntry::default();
-    assert!(search.finish(&mut entry));
+    assert!(search.run(&table, &mut entry));
     assert_eq!(entry.digest.unwrap().hex(), SHA256);
 }
 

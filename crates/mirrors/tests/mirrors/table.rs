@@ -1,7 +1,8 @@
 //! Short forms of what presets say, for tables.
 use http::{HeaderMap, HeaderName};
 use straightway_mirrors::{
-    FreshnessClass, IndexEntry, Origin, Preset, Resource, StorageForm, find_preset,
+    FreshnessClass, IndexEntry, IndexFormat, IndexTable, Origin, Preset, Resource, StorageForm,
+    find_preset,
 };
 
 pub(crate) const SHA1: &str = "a9993e364706816aba3e25717850c26c9cd0d89d";
@@ -69,6 +70,12 @@ pub(crate) fn lookup_paths(name: &str, path: &str) -> Vec<String> {
     preset(name).lookups(path, "").into_iter().map(|lookup| lookup.path).collect()
 }
 
+pub(crate) fn read_table(format: IndexFormat, document: &[u8], step: usize) -> IndexTable {
+    let mut reader = format.reader();
+    document.chunks(step).for_each(|piece| reader.feed(piece));
+    reader.finish().unwrap()
+}
+
 /// Reads the documents in the order of the lookups, whole and in short pieces.
 #[track_caller]
 pub(crate) fn assert_found(
@@ -86,11 +93,9 @@ pub(crate) fn assert_found(
     for step in [usize::MAX, 7, 1] {
         let mut entry = IndexEntry::default();
         let lookups = preset(name).lookups(path, &format!("/{name}/{path}"));
-        for (mut lookup, document) in lookups.into_iter().zip(documents) {
-            for piece in filled(document).as_bytes().chunks(step) {
-                lookup.search.feed(piece);
-            }
-            lookup.search.finish(&mut entry);
+        for (lookup, document) in lookups.into_iter().zip(documents) {
+            let table = read_table(lookup.search.format, filled(document).as_bytes(), step);
+            lookup.search.run(&table, &mut entry);
         }
         assert_eq!(entry, expected, "{path} in pieces of {step}");
     }

@@ -6,13 +6,13 @@ use proptest::test_runner::RngSeed;
 use serde_json::json;
 use straightway_mirrors::{IndexEntry, PRESETS};
 
-use crate::table::{SHA256, filled, preset};
+use crate::table::{SHA256, filled, preset, read_table};
 
 fn found(name: &str, index: &str, path: &str, document: &[u8], step: usize) -> Option<IndexEntry> {
-    let mut search = preset(name).search_in(index, path, &format!("/{path}"))?;
-    document.chunks(step).for_each(|piece| search.feed(piece));
+    let search = preset(name).search_in(index, path, &format!("/{path}"))?;
+    let table = read_table(search.format, document, step);
     let mut entry = IndexEntry::default();
-    search.finish(&mut entry).then_some(entry)
+    search.run(&table, &mut entry).then_some(entry)
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn apt_reads_release_files_and_lists_of_packages() {
 #[test]
 fn a_search_skips_an_overlong_element_and_ends_in_an_overlong_list() {
     let file = json!({ "url": "/a-1.zip", "hashes": { "sha256": SHA256 } });
-    let page = json!({ "files": [{ "url": "/a-1.zip", "x": "x".repeat(1 << 16) }, file] });
+    let page = json!({ "files": [{ "url": "/a-1.zip", "x": "x".repeat(8 << 20) }, file] });
     let entry = found("pypi", "", "a-1.zip", page.to_string().as_bytes(), 4096);
     assert!(entry.unwrap().digest.is_some());
     let list = " ".repeat(17 << 20) + &filled("\nFilename: a_1_all.deb\nSHA256: {64}\n");

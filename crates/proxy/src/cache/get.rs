@@ -20,6 +20,7 @@ use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::origin::verdict::ResponseVerdict;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -353,6 +354,12 @@ impl MissHandler {
                     // fetch.
                     self.skips_collapsing = self.request.head().has_credentials()
                         || !flight.leader_request.head().has_credentials();
+                    return None;
+                }
+                // The status may be the 429 with which a node holds back its background work. That is no outage for a client.
+                FetchState::Failed(_, None)
+                    if flight.leader_request.headers.contains_key(BACKGROUND_HEADER) =>
+                {
                     return None;
                 }
                 FetchState::Failed(failure, error) => {

@@ -19,6 +19,7 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::ProxyRequest;
 
 /// A guard that is held while a large body is relayed from another member. A body with enough relayed requests gets a local copy. For a
@@ -43,7 +44,7 @@ impl HttpCache {
             && !is_multipart
             // For a slice of a striped body, the reader has already decided whether to relay.
             && !request.stripe_role.is_slice()
-            && (request.is_warming() || !self.relay_heat.record_request(request.key(), range.is_none()))
+            && (request.is_warming() || request.headers.contains_key(BACKGROUND_HEADER) || !self.relay_heat.record_request(request.key(), range.is_none()))
     }
 
     /// Runs `request` in the background and discards the body, so that this member caches a popular response. Used when the client's own

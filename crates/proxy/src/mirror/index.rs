@@ -1,21 +1,22 @@
 //! Reads what the origin's index says about a file: its link and its digest. The documents come through the cache.
 use std::sync::Arc;
 
-use futures_util::StreamExt as _;
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::{IndexEntry, IndexLookup, Preset};
 
+use super::index_tables::{IndexSource, read_table};
 use super::keys;
+use super::reader::ReadFailure;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::route::{LocatedResource, MirrorRouting, Route, spelling};
+use crate::route::{IndexPage, LocatedResource, MirrorRouting, Route, spelling};
 use crate::upstream::{OriginError, StatusClass, advisory_headers};
 
 /// Why the index cannot be read now.
@@ -39,6 +40,15 @@ impl From<ProxyError> for IndexReadError {
             }
         }
         Self::Error(OriginError::Unreachable(error.into()))
+    }
+}
+
+impl From<ReadFailure> for IndexReadError {
+    fn from(failure: ReadFailure) -> Self {
+        match failure {
+            ReadFailure::Proxy(error) => error.into(),
+            other => Self::Error(OriginError::ResponseRejected(other.into())),
+        }
     }
 }
 
@@ -131,7 +141,7 @@ async fn search(
     mirrors: &Arc<MirrorService>,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
-    IndexLookup { path, resource, mut search }: IndexLookup,
+    IndexLookup { path, resource, search }: IndexLookup,
     entry: &mut IndexEntry,
     source: IndexCopy,
 ) -> Result<Option<IndexCopy>, IndexReadError> {
@@ -142,6 +152,11 @@ async fn search(
     let MirrorRouting::Cached(located) = route.locate(&node_path.clone().into(), resource.accept)
     else {
         return Ok(None);
+    };
+    let page = IndexPage {
+        target: node_path.to_string(),
+        path: located.place.path.clone(),
+        accept: resource.accept.to_owned(),
     };
     let document_request = MirrorRequest {
         located: Arc::new(LocatedResource { resource, ..*located }),
@@ -186,16 +201,19 @@ async fn search(
     // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
     let is_unconfirmed = served == ProxyCacheOutcome::Stale
         || served == ProxyCacheOutcome::Revalidated && !response.head.headers().contains_key(ETAG);
-    let mut response = response;
-    super::coding::decode(&mut response);
-    if let Some(mut body) = response.body.into_delivery().filter(|_| status == StatusCode::OK) {
-        while let Some(bytes) = body.next().await {
-            search.feed(&bytes?);
-            // Yield regularly, so that a page of many MiB does not delay the thread's other clients.
-            tokio::task::coop::consume_budget().await;
+    let table = match source {
+        _ if status != StatusCode::OK => None,
+        IndexCopy::Fetched => Some(Arc::new(read_table(search.format, response).await?)),
+        IndexCopy::Stored | IndexCopy::Revalidated => {
+            let index = IndexSource {
+                request: client_request,
+                credentials: mirror_request.credentials.as_ref(),
+                page: &page,
+            };
+            Some(mirrors.index_table(index, search.format, response).await?)
         }
-    }
-    let is_found = status == StatusCode::OK && search.finish(entry);
+    };
+    let is_found = table.is_some_and(|table| search.run(&table, entry));
     Ok(match source {
         _ if is_found => None,
         IndexCopy::Stored if may_be_outdated => Some(IndexCopy::Revalidated),

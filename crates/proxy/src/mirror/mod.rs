@@ -34,6 +34,8 @@ pub(crate) mod hot;
 mod hub_documents;
 mod hub_facts;
 mod index;
+mod index_tables;
+mod installs;
 pub(crate) mod keys;
 mod learn;
 mod lessons;

@@ -8,6 +8,7 @@ use straightway_cache::Purge;
 use super::document_reader::DocumentReader;
 use super::early_bodies::EarlyBodies;
 use super::hub_facts::HubFacts;
+use super::installs::Installs;
 use super::lessons::PrefetchState;
 use super::lfs_links::LfsLinkCache;
 use super::page_spans::PageSpanCache;
@@ -48,6 +49,7 @@ pub(crate) struct MirrorService {
     pub(super) denials: RevocationDetector,
     pub(super) document_reader: DocumentReader,
     pub(super) prefetches: PrefetchState,
+    pub(super) installs: Installs,
     pub(super) lfs_links: LfsLinkCache,
     pub(super) early_bodies: EarlyBodies,
     pub(super) hub_facts: HubFacts,
@@ -77,6 +79,7 @@ impl MirrorService {
             denials: RevocationDetector::default(),
             document_reader: DocumentReader::new(),
             prefetches: PrefetchState::default(),
+            installs: Installs::default(),
             lfs_links: LfsLinkCache::default(),
             index_versions: IndexVersionTracker::default(),
         }

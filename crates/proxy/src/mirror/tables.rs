@@ -1,4 +1,4 @@
-//! [`Tables`]: what the node has parsed from file lists, records and descriptions, once for each version of them.
+//! [`Tables`]: what the node has parsed from file lists, package indexes, records and descriptions, once for each version of them.
 //!
 //! A table grants nothing. Its user first finds the response or record from which it was made, with the client's own cache keys, so a
 //! table has the same readers and ends with its source.
@@ -10,13 +10,15 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use straightway_mirrors::FileTable;
 use straightway_mirrors::record::{ArtifactRecord, file_table};
+use straightway_mirrors::{FileTable, IndexTable};
 
 use crate::bounded_table::BoundedTable;
 
 /// The memory limit for the tables of lists, and separately of records. 200,000 files take about 40 MB.
 pub(super) const MAX_TABLE_BYTES: usize = 128 << 20;
+/// The memory limit for the tables of package indexes. Those of a project with 400 packages take about 10 MB.
+pub(super) const MAX_INDEX_TABLE_BYTES: usize = 32 << 20;
 /// The estimated memory of a cache entry without rows.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// Maximum number of files to check when deciding whether a client may see an imported artifact. One readable file is enough.
@@ -26,6 +28,7 @@ const MAX_ACCESS_CHECK_FILES: usize = 256;
 pub(super) struct Tables {
     pub(super) lists: TableCache<ListTable, MAX_TABLE_BYTES>,
     pub(super) records: TableCache<RecordTable, MAX_TABLE_BYTES>,
+    pub(super) indexes: TableCache<IndexTable, MAX_INDEX_TABLE_BYTES>,
     pub(super) commits: TableCache<NamedCommit, { 4 << 20 }>,
 }
 

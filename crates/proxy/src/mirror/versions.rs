@@ -2,6 +2,7 @@
 //!
 //! The node records each index version that it serves. A later request for a listed file carries a [`FileListing`], which lets the cache
 //! detect whether its copy belongs to that version. So the files of an unchanged index need no origin request.
+mod ahead;
 mod base_urls;
 mod refresh;
 
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 
 use super::fields::is_outage;
 use super::hot::ResponseDependencies;
+use super::index_tables::{IndexSource, read_table};
 use super::keys;
 use super::reader::ReadFailure;
 use super::served::{IndexNotification, IndexSearchResult, ServedIndex, route_and_credentials};
@@ -31,6 +33,7 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ClientInfo, ProxyRequest, looks_signed};
@@ -56,6 +59,9 @@ impl MirrorService {
         match preset.repodata_format(&located.place.path) {
             Some(format) if client_request.method == Method::GET => {
                 Box::pin(self.serve_repodata(client_request, preset, located, ties, format))
+            }
+            _ if ahead::is_observed(client_request) => {
+                Box::pin(self.serve_and_fetch_ahead(client_request, preset, located, ties))
             }
             _ => self.serve_tracked(client_request, preset, located, ties),
         }
@@ -109,6 +115,7 @@ impl MirrorService {
                 if let Some(OtherFormat(accept)) = response.head.extensions().get() {
                     (*accept).clone_into(&mut page.accept);
                 }
+                self.drop_replaced_table(index_of(client_request, &page), &response);
                 let page_to_refresh =
                     (ties.duty == Some(PathAction::RefreshIndexedFiles)).then(|| page.clone());
                 let note = IndexNotification::new(client_request, ties.describes, page, &response);
@@ -157,6 +164,7 @@ impl MirrorService {
         let file_path = &*spelling::path(file_path);
         let search = || request.preset()?.search_in(&page.path, &located.place.path, file_path);
         let credentials = mirror_request.credentials.as_ref();
+        let source = IndexSource { request, credentials, page };
         let mut rule = LifetimeRule::Fresh;
         if must_revalidate || located.resource.class == FreshnessClass::Revalidate {
             let started_ms = now_ms();
@@ -166,7 +174,7 @@ impl MirrorService {
                 .ok_or_log("an index cannot be revalidated");
             if let Some((index, search)) = revalidated_index.zip(search()) {
                 let is_new = index.result.served == ProxyCacheOutcome::Miss;
-                let entry = find_entry(index, search).await?;
+                let entry = self.find_in_index(source, index, search).await?;
                 if !is_new {
                     return Ok(entry);
                 }
@@ -180,7 +188,7 @@ impl MirrorService {
             .await
             .ok_or_log("an index cannot be fetched");
         match index {
-            Some(index) => find_entry(index, search).await,
+            Some(index) => self.find_in_index(source, index, search).await,
             // Use the known entry. A request for a file on another host lacks the client's credentials, which the index may require.
             None => Ok(Some(listed_entry)),
         }
@@ -246,12 +254,10 @@ impl MirrorService {
             {
                 Ok(response) if response.head.status() == StatusCode::OK => {
                     let search = preset.search_in(&page.path, &located.place.path, file_path)?;
-                    Some(
-                        find_entry(response, search)
-                            .await
-                            .ok_or_log("an index cannot be read")?
-                            .is_some(),
-                    )
+                    let table = read_table(search.format, response)
+                        .await
+                        .ok_or_log("an index cannot be read")?;
+                    Some(search.run(&table, &mut IndexEntry::default()))
                 }
                 Ok(response) => Some(is_outage(response.head.status())),
                 Err(ProxyError::Origin(error)) => {
@@ -390,7 +396,7 @@ impl MirrorService {
                     return Err(ReadFailure::Unavailable);
                 }
             }
-            find_entry(index_response, search).await
+            self.find_in_index(index_of(client_request, &index.page), index_response, search).await
         };
         let entry =
             timeout(INDEX_TIMEOUT, search_future).await.map_err(|_| ReadFailure::TimedOut)??;
@@ -407,6 +413,18 @@ impl MirrorService {
         };
         self.index_versions.findings.insert((index.id, file_path), finding.clone());
         Ok(finding)
+    }
+
+    /// Returns the file's entry if `index` lists it.
+    async fn find_in_index(
+        &self,
+        source: IndexSource<'_>,
+        index: ProxyResponse,
+        search: Search,
+    ) -> Result<Option<IndexEntry>, ReadFailure> {
+        let table = self.index_table(source, search.format, index).await?;
+        let mut entry = IndexEntry::default();
+        Ok(search.run(&table, &mut entry).then_some(entry))
     }
 
     /// Generates a response locally from a cached document. Depending on `duty`, the body is the document's checksum, or the document
@@ -493,6 +511,10 @@ fn should_revalidate(client_request: &ProxyRequest, index: &ServedIndex) -> bool
     !index.is_stale || route_and_credentials(client_request).1.is_some()
 }
 
+fn index_of<'a>(request: &'a ProxyRequest, page: &'a IndexPage) -> IndexSource<'a> {
+    IndexSource { request, credentials: route_and_credentials(request).1, page }
+}
+
 fn page_of(client_request: &ProxyRequest, located: &LocatedResource) -> IndexPage {
     IndexPage {
         target: client_request.original.path_and_query.path().to_owned(),
@@ -523,6 +545,7 @@ fn internal_request(
 ) -> Option<Arc<ProxyRequest>> {
     let mut headers = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
     headers.extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
+    headers.extend(keys::select_headers(&client_request.headers, &[BACKGROUND_HEADER]));
     // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
     let client_info =
         ClientInfo { takes_mapped: false, is_member: false, ..client_request.client.clone() };
@@ -530,22 +553,6 @@ fn internal_request(
     let host = client_request.client_url().0;
     let uri = target.parse().ok()?;
     Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, headers, client_info)))
-}
-
-/// Streams the body of `index` through `search`, and returns the file's entry if the index lists it.
-async fn find_entry(
-    mut index: ProxyResponse,
-    mut search: Box<dyn Search>,
-) -> Result<Option<IndexEntry>, ReadFailure> {
-    super::coding::decode(&mut index);
-    if let Some(mut body) = index.body.into_delivery() {
-        while let Some(bytes) = body.next().await {
-            search.feed(&bytes?);
-            tokio::task::coop::consume_budget().await;
-        }
-    }
-    let mut entry = IndexEntry::default();
-    Ok(search.finish(&mut entry).then_some(entry))
 }
 
 async fn take_text(index: &mut ProxyResponse) -> Result<Vec<u8>, ReadFailure> {

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use straightway_mirrors::{HubRequest, Preset, UpstreamLocation};
 pub use table::PullTable;
 
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::ProxyRequest;
 
 /// Maximum number of clients that are remembered for a version.
@@ -159,7 +160,8 @@ impl Pull {
             .get(CACHE_CONTROL)
             .is_some_and(|value| value.as_bytes().starts_with(b"only-if-cached"));
         let is_served = head.status().is_success() || head.status() == StatusCode::NOT_MODIFIED;
-        if !is_served || is_cache_probe || request.is_warming() {
+        let is_own_work = request.is_warming() || request.headers.contains_key(BACKGROUND_HEADER);
+        if !is_served || is_cache_probe || is_own_work {
             return None;
         }
         let subject = preset.subject(location)?;

@@ -151,6 +151,14 @@ const KEYS: &[(&str, ValueParser)] = &[
             }
         }
     }),
+    ("fetch_ahead", |route, value, found| {
+        match route.mirror.as_mut().filter(|mirror| mirror.preset.has_install_plans()) {
+            Some(mirror) => parse_into(&mut mirror.fetch_ahead, value, found, parse_bool),
+            None => {
+                found.add_error(&value.span(), "fetch_ahead needs mirror = \"npm\"; leave it out");
+            }
+        }
+    }),
     ("connect_timeout", |route, value, found| {
         parse_into(&mut route.connect_timeout, value, found, parse_timeout);
     }),

@@ -1,4 +1,5 @@
 //! A node as the mirror of registries and hubs, in front of stand-ins for them.
+mod ahead;
 mod base_urls;
 mod branches;
 mod catalogue;
@@ -16,6 +17,7 @@ mod hub;
 mod hub_queries;
 mod hub_rights;
 mod identity;
+mod index_tables;
 mod indexes;
 mod keeps;
 mod known;
