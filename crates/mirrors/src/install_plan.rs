@@ -20,21 +20,22 @@ const MAX_ITEMS: usize = 8192;
 /// Maximum length of a name, a version or a range in a guess.
 const MAX_WORD_BYTES: usize = 100;
 /// A package with one of these words in its name is built for one platform. A lock lists dozens, and a client takes one.
-const PLATFORM_WORDS: [&str; 14] = [
+const PLATFORM_WORDS: [&str; 15] = [
     "aix",
     "android",
-    "arm64",
     "darwin",
     "freebsd",
+    "fsevents",
     "linux",
     "linuxmusl",
     "macos",
     "netbsd",
     "openbsd",
+    "openharmony",
+    "sunos",
     "wasm32",
     "win32",
     "windows",
-    "x64",
 ];
 
 /// Something that an npm client downloads.
@@ -59,7 +60,7 @@ pub struct Guess {
     pub listed_in: Option<InstallItem>,
     /// For a document, the range or tag whose dependencies are guessed in turn.
     wanted: Option<String>,
-    /// Whether the guess follows from a version that the client has chosen, and not from `latest`.
+    /// Whether the guess follows from a version that a client has chosen, and not from `latest`.
     is_certain: bool,
     /// Whether the client has just got this document, so that reading it costs the service nothing.
     is_stored: bool,
@@ -129,6 +130,19 @@ impl InstallItem {
         }
     }
 
+    /// The package's name.
+    pub fn package(&self) -> &str {
+        &self.package
+    }
+
+    /// The version of a tarball. `None` for a document.
+    pub fn version(&self) -> Option<&str> {
+        match &self.part {
+            Part::Document { .. } => None,
+            Part::Tarball { version } => Some(version),
+        }
+    }
+
     fn document(package: &str, accept: &'static str) -> Option<Self> {
         Self::new(package, Part::Document { accept })
     }
@@ -191,26 +205,35 @@ impl InstallPlan {
         self.items.get(&self.hasher.hash_one(item)).is_some_and(|state| state.is_requested)
     }
 
-    /// Notes that the client got a document which is stored, and for which the service was asked.
-    pub fn note_resolved(&mut self, document: &InstallItem) {
+    /// Notes that the client got a document which is stored, and for which the service was asked. It is expected to choose
+    /// `last_pulled`, the version that a client has taken last, or else `latest`.
+    pub fn note_resolved(&mut self, document: &InstallItem, last_pulled: Option<String>) {
         let Some((accept, state)) = document.accept().zip(self.state(document)) else { return };
         if !state.is_guessed {
-            let wanted = Some("latest".to_owned());
-            self.add(Guess {
-                wanted,
-                is_certain: false,
-                is_stored: true,
-                ..Guess::of(document.clone())
-            });
+            let is_certain = last_pulled.is_some();
+            let wanted = last_pulled.or_else(|| Some("latest".to_owned()));
+            self.add(Guess { wanted, is_certain, is_stored: true, ..Guess::of(document.clone()) });
         }
         self.resolved.insert(self.hasher.hash_one(&document.package), accept);
     }
 
     /// Guesses the tarballs that an audit names. A body that is not `{"NAME": ["VERSION"]}` is ignored.
-    pub fn note_audit(&mut self, body: &[u8]) {
+    pub fn note_audit(&mut self, body: &[u8], user_agent: &str) {
         let Ok(packages) = serde_json::from_slice::<BTreeMap<&str, Vec<&str>>>(body) else {
             return;
         };
+        // As in `npm/11.0.0 node/v22.0.0 linux x64`. Native programs are the longest downloads, so they begin first.
+        let platform = user_agent.split(' ').skip(2).take(2).collect::<Vec<_>>().join("-");
+        for (package, versions) in packages
+            .iter()
+            .filter(|(package, _)| platform.contains('-') && package.ends_with(&platform))
+        {
+            for tarball in
+                versions.iter().filter_map(|version| InstallItem::tarball(package, version))
+            {
+                self.add(Guess::of(tarball));
+            }
+        }
         // npm downloads from the end of the alphabet.
         let versions = packages.into_iter().rev().flat_map(|(package, versions)| {
             versions.into_iter().map(move |version| (package, version))

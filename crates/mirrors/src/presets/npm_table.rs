@@ -1,10 +1,11 @@
 //! The table of an npm package's document: the tarball and the dependencies of each version.
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
+use memchr::memmem::Finder;
 use nodejs_semver::{Range, Version};
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::split::{JsonPiece, JsonSplitter};
@@ -27,12 +28,9 @@ pub struct ChosenVersion<'a> {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
 struct Manifest<'a> {
     #[serde(borrow)]
     dist: Dist<'a>,
-    dependencies: Option<&'a RawValue>,
-    optional_dependencies: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -60,7 +58,7 @@ impl Dist<'_> {
 
 /// Reads the link and the digest from the document of a single version.
 pub(super) fn version_entry(document: &[u8]) -> Option<IndexEntry> {
-    let Manifest { dist, .. } = serde_json::from_slice(document).ok()?;
+    let Manifest { dist } = serde_json::from_slice(document).ok()?;
     let digest = parse_hash(dist.hash());
     Some(IndexEntry::new(dist.tarball.map(|link| link.0.into_owned()), digest))
 }
@@ -132,19 +130,41 @@ fn scan_document() -> RowScanner {
 }
 
 fn add_version(number: &str, manifest: &[u8], table: &mut IndexTable) {
-    let Ok(Manifest { dist, dependencies, optional_dependencies }) =
-        serde_json::from_slice(manifest)
-    else {
-        return;
+    static NAMES: LazyLock<[Finder<'_>; 3]> = LazyLock::new(|| {
+        [r#""dist""#, r#""dependencies""#, r#""optionalDependencies""#].map(Finder::new)
+    });
+    let [mut dists, required, optional] =
+        NAMES.each_ref().map(|name| objects_named(name, manifest));
+    // Parsing takes several times as long as searching, and is needed only to tell the manifest's own `dist` from a nested one.
+    let dist = match (dists.next(), dists.next()) {
+        (Some(dist), None) => Dist::deserialize(&mut serde_json::Deserializer::from_slice(dist)),
+        _ => serde_json::from_slice(manifest).map(|Manifest { dist }| dist),
     };
+    let Ok(dist) = dist else { return };
     let Some(Text(link)) = &dist.tarball else { return };
     let (path, query) =
         link.split_at(memchr::memchr2(b'?', b'#', link.as_bytes()).unwrap_or(link.len()));
     let (folder, tarball) = path.split_at(path.len() - file_name(path).len());
-    let [required, optional] =
-        [dependencies, optional_dependencies].map(|ranges| ranges.map_or("", RawValue::get));
-    table
-        .push(tarball, [number, folder, query, dist.hash(), required, optional].map(str::as_bytes));
+    // Dependencies lead only to guesses, so the first object of that name will do.
+    let [required, optional] = [required, optional].map(|mut objects| {
+        objects
+            .next()
+            .and_then(|text| Some(&text[..=memchr::memchr(b'}', text)?]))
+            .unwrap_or_default()
+    });
+    let [number, folder, query, hash] = [number, folder, query, dist.hash()].map(str::as_bytes);
+    table.push(tarball, [number, folder, query, hash, required, optional]);
+}
+
+/// For each object with the quoted `name` at any depth, the rest of `json` from its opening brace.
+fn objects_named<'a>(name: &Finder<'_>, json: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    name.find_iter(json).filter_map(move |offset| {
+        let value = json[offset + name.needle().len()..]
+            .trim_ascii_start()
+            .strip_prefix(b":")?
+            .trim_ascii_start();
+        value.starts_with(b"{").then_some(value)
+    })
 }
 
 fn parse_hash(hash: &str) -> Option<Digest> {

@@ -20,7 +20,7 @@ fn paths(plan: &mut InstallPlan) -> Vec<String> {
 fn audit(plan: &mut InstallPlan, count: usize, more: &Value) {
     let mut packages = more.as_object().unwrap().clone();
     packages.extend((0..count).map(|number| (format!("p{number:03}"), json!(["1"]))));
-    plan.note_audit(Value::from(packages).to_string().as_bytes());
+    plan.note_audit(Value::from(packages).to_string().as_bytes(), "npm/11 node/v22 linux x64 ci/x");
 }
 
 fn download(plan: &mut InstallPlan, count: usize) {
@@ -41,7 +41,7 @@ fn after_root(dependencies: &Value) -> (InstallPlan, Vec<Guess>) {
     let mut plan = InstallPlan::default();
     audit(&mut plan, 8, &json!({}));
     download(&mut plan, 8);
-    plan.note_resolved(&item("app"));
+    plan.note_resolved(&item("app"), None);
     plan.note_request(&item("app/-/app-1.0.0.tgz"));
     let optional: Map<_, _> = (0..8).map(|number| (format!("o{number}"), json!("1"))).collect();
     for name in optional.keys() {
@@ -90,11 +90,18 @@ fn requests_before_an_audit_count_and_its_repetition_changes_nothing() {
 }
 
 #[test]
-fn builds_for_one_platform_are_left_to_the_client() {
+fn only_builds_for_the_platform_of_the_client_are_guessed_and_come_first() {
     let mut plan = InstallPlan::default();
-    audit(&mut plan, 8, &json!({ "@a/linux-x64": ["1"], "a-darwin": ["1"], "@a/b": ["1", "2"] }));
+    audit(
+        &mut plan,
+        8,
+        &json!({ "@a/linux-x64": ["1"], "a-darwin-x64": ["1"], "a-linux-x64-musl": ["1"], "@a/b": ["1", "2"] }),
+    );
     download(&mut plan, 8);
-    assert_eq!(paths(&mut plan), ["@a/b/-/b-1.tgz", "@a/b/-/b-2.tgz"]);
+    assert_eq!(
+        paths(&mut plan),
+        ["@a/linux-x64/-/linux-x64-1.tgz", "@a/b/-/b-1.tgz", "@a/b/-/b-2.tgz"]
+    );
 }
 
 #[test]
@@ -120,6 +127,15 @@ fn a_range_leads_to_the_version_that_npm_chooses() {
         follow(&mut plan, &guess, &document);
         assert_eq!(paths(&mut plan), [format!("a/-/a-{expected}.tgz")], "{specifier}");
     }
+}
+
+#[test]
+fn a_client_is_expected_to_choose_the_version_that_was_pulled_last() {
+    let mut plan = InstallPlan::default();
+    plan.note_resolved(&item("a"), Some("1".to_owned()));
+    let [guess] = guesses(&mut plan).try_into().unwrap();
+    let document = br#"{"versions":{"1":{"dist":{"tarball":"/a-1.tgz"}}}}"#;
+    assert!(guess.choose(&read_table(guess.format().unwrap(), document, 5)).is_some());
 }
 
 proptest! {

@@ -219,6 +219,14 @@ fn npm_finds_a_version_in_the_document_of_its_package() {
 }
 
 #[test]
+fn npm_takes_no_digest_from_a_nested_dist() {
+    let nested = format!(r#"{{"dist":{{"tarball":"/a-1.tgz","shasum":"{:040}"}}}}"#, 0);
+    let own = r#""dist":{"tarball":"/a-1.tgz","shasum":"{40}"}"#;
+    let package = format!(r#"{{"versions":{{"1":{{"a":{nested},{own},"z":{nested}}}}}}}"#);
+    assert_found("npm", "a/-/a-1.tgz", &["", &package], Some("/a-1.tgz"), Some("sha1:{40}"));
+}
+
+#[test]
 fn npm_finds_the_digest_of_a_version() {
     assert_eq!(lookup_paths("npm", "@s/a/-/a-1.0.0-rc.1.tgz"), ["@s%2fa/1.0.0-rc.1", "@s%2fa"]);
     assert!(lookup_paths("npm", "a/-/a-1%3Fb.tgz").is_empty());

@@ -17,7 +17,7 @@ const MAX_INSTALLS: usize = 32;
 const PLAN_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The clients behind one address may never pause.
 const MAX_PLAN_AGE: Duration = Duration::from_mins(5);
-const MAX_UNCLAIMED: usize = 8192;
+const MAX_ITEMS: usize = 8192;
 /// Maximum number of running guesses. They leave clients at least half of the new requests to an origin and of the memory for storing.
 const MAX_RUNNING: usize = 64;
 /// No guess starts while this many bytes were fetched ahead, and are neither asked for nor paid off.
@@ -32,7 +32,9 @@ pub(super) struct Installs {
     /// By route, login and address.
     by_client: BoundedTable<Arc<Install>, MAX_INSTALLS>,
     /// By route and item, the bytes that were fetched ahead and that no client has asked for yet.
-    unclaimed: BoundedTable<u64, MAX_UNCLAIMED>,
+    unclaimed: BoundedTable<u64, MAX_ITEMS>,
+    /// By route and package, the version that a client has asked for last.
+    last_pulled: BoundedTable<String, MAX_ITEMS>,
     permits: Arc<Semaphore>,
     debt: Mutex<Debt>,
 }
@@ -57,6 +59,7 @@ impl Default for Installs {
         Self {
             by_client: BoundedTable::default(),
             unclaimed: BoundedTable::default(),
+            last_pulled: BoundedTable::default(),
             permits: Arc::new(Semaphore::new(MAX_RUNNING)),
             debt: Mutex::default(),
         }
@@ -96,9 +99,16 @@ impl Installs {
 
     /// Counts a client's request. Returns whether it is the first for an item that was fetched ahead.
     pub(super) fn claim(&self, request: &ProxyRequest, item: &InstallItem) -> bool {
+        if let Some(version) = item.version() {
+            self.last_pulled.insert((request.route.name(), item.package()), version.to_owned());
+        }
         let Some(bytes) = self.unclaimed.remove((request.route.name(), item)) else { return false };
         self.debt.lock().pay_off(bytes + bytes / NEEDED_PER_WASTED);
         true
+    }
+
+    pub(super) fn last_pulled(&self, request: &ProxyRequest, item: &InstallItem) -> Option<String> {
+        Some(self.last_pulled.get((request.route.name(), item.package()))?.0)
     }
 
     /// Counts a download that a client has asked for.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{AGE, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH};
+use http::header::{AGE, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, USER_AGENT};
 use http::{HeaderMap, Method, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
@@ -90,7 +90,8 @@ impl MirrorService {
             || response.result.served.waits_for_origin() && !is_hit_of_owner(&response);
         // A centre's page may list imported versions, whose dependencies its service must not learn. The centre follows its own pages.
         if is_from_service && is_reusable(&response) && !client_request.route.has_centre() {
-            ahead.install.plan.lock().note_resolved(&item);
+            let last_pulled = self.installs.last_pulled(client_request, &item);
+            ahead.install.plan.lock().note_resolved(&item, last_pulled);
             ahead.start_guesses();
         }
         Ok(response)
@@ -111,6 +112,7 @@ impl MirrorService {
             return body;
         };
         let ahead = FetchAhead::new(self, request);
+        let user_agent: String = parse_header(&request.headers, &USER_AGENT).unwrap_or_default();
         let mut audit = Vec::new();
         let on_frame = move |frame: &Frame<Bytes>| {
             let Some(chunk) = frame.data_ref().filter(|_| audit.len() < len) else { return };
@@ -118,7 +120,7 @@ impl MirrorService {
             if audit.len() == len
                 && let Some(text) = decode_audit(&ahead.client_request.headers, &audit)
             {
-                ahead.install.plan.lock().note_audit(&text);
+                ahead.install.plan.lock().note_audit(&text, &user_agent);
                 ahead.start_guesses();
             }
         };
