@@ -11,7 +11,6 @@ use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use straightway_mirrors::StorageForm;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::keys::blob_key;
 use crate::bounded_table::BoundedTable;
 use crate::ranges::content_range;
 use crate::request::CONDITIONAL_HEADERS;
@@ -87,6 +86,6 @@ impl EarlyBodies {
 pub(super) fn early_key(request: &MirrorRequest) -> Option<String> {
     match request.form() {
         StorageForm::File => request.credentials.as_ref().map(|_| request.key().to_owned()),
-        _ => blob_key(request, request.step.digest().or(request.resource().digest.as_ref())),
+        _ => request.blob_key(request.step.digest().or(request.resource().digest.as_ref())),
     }
 }

@@ -9,7 +9,7 @@ use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Algorithm, Digest, Resource, Rewrite, StorageForm};
+use straightway_mirrors::{Resource, Rewrite};
 
 use crate::mirror::service::MirrorService;
 use crate::origin::accounts::BACKGROUND_HEADER;
@@ -98,7 +98,8 @@ fn key_for_url(
     };
     let resource = &mirror_request.located.resource;
     match &mirror_request.step {
-        MirrorStep::Body(name) => blob_key(mirror_request, name.digest.as_ref())
+        MirrorStep::Body(name) => mirror_request
+            .blob_key(name.digest.as_ref())
             .unwrap_or_else(|| body_key(mirrors, url, name.etag.as_bytes())),
         MirrorStep::Name => match requester_identity(client_request, mirror_request) {
             Some(identity) => {
@@ -122,13 +123,6 @@ fn key_for_url(
             }
         },
     }
-}
-
-/// Returns the cache key `ROOT#DIGEST` that all paths of a blob share. `None` for other files, and for digests other than SHA-256.
-pub(super) fn blob_key(mirror_request: &MirrorRequest, digest: Option<&Digest>) -> Option<String> {
-    let digest = digest.filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
-    (mirror_request.form() == StorageForm::Blob)
-        .then(|| format!("{}#{digest}", mirror_request.located.root))
 }
 
 /// Returns the cache key `URL#body-HASH` of the shared body with this `ETag`. Not for blobs, whose key is their digest.

@@ -11,7 +11,7 @@ use super::lfs_links::LinkScope;
 use super::member_links::ask_for_link;
 use super::reader::MirrorReader;
 use super::service::MirrorService;
-use super::{former, keys, lfs, seeded};
+use super::{former, lfs, seeded};
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
@@ -125,7 +125,7 @@ impl<'a> ServiceCall<'a> {
         if route.has_centre()
             || route.settings.offline
             || route.lfs_object(path).is_some()
-            || keys::blob_key(self.mirror_request, body.digest.as_ref()).is_none()
+            || self.mirror_request.blob_key(body.digest.as_ref()).is_none()
         {
             return Ok(None);
         }
