@@ -17,6 +17,7 @@ use http_body::Body as _;
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
+use self::digest::PendingLookup;
 use self::early::EarlyDownload;
 use super::index::{self, IndexReadError};
 use super::permit::HubAccess;
@@ -302,6 +303,7 @@ impl<'a> MirrorFetch<'a> {
         );
         let is_file = !matches!(resource.form, StorageForm::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
+            let lookup = PendingLookup { entry: lookup, is_early: needs_lookup };
             self.examine_file(&followed, lookup, &mut stored_headers).await?;
         }
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {

@@ -1,4 +1,6 @@
 //! Decides which digest a service's response promises, and whether it proves that the client may read a shared body.
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use http::header::ETAG;
 use http::{HeaderMap, StatusCode};
@@ -14,8 +16,12 @@ use crate::request::mirrored::{
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FollowedResponse, StatusClass};
 
-/// The search for a file in its index, which may have begun or ended while the file was requested.
-type PendingLookup<'a> = BoxFuture<'a, Result<&'a IndexEntry, IndexReadError>>;
+/// The search for a file in its index.
+pub(super) struct PendingLookup<'a> {
+    pub(super) entry: BoxFuture<'a, Result<&'a IndexEntry, IndexReadError>>,
+    /// Whether it began before the service answered for the file.
+    pub(super) is_early: bool,
+}
 
 impl MirrorFetch<'_> {
     /// Whether the response will probably need the index's digest, so that both should be requested at once. The index of a mutable file
@@ -139,8 +145,8 @@ impl MirrorFetch<'_> {
         }
         let digest = match promised_digest {
             Some(digest) => Some(digest),
-            None => match lookup.await {
-                Ok(entry) => entry.digest.clone(),
+            None => match self.listed_digest(lookup).await {
+                Ok(digest) => digest,
                 // The client may not read the index, so there is no digest to check the file against.
                 Err(IndexReadError::Status(status))
                     if StatusClass::from_status(status) == StatusClass::Denied =>
@@ -171,5 +177,20 @@ impl MirrorFetch<'_> {
         }
         set_header(stored_headers, DIGEST_HEADER, digest.to_string());
         Ok(())
+    }
+
+    /// Repeats an early lookup that has found nothing, because the file may have been published between the two answers.
+    async fn listed_digest(
+        &self,
+        lookup: PendingLookup<'_>,
+    ) -> Result<Option<Digest>, IndexReadError> {
+        let entry = lookup.entry.await?;
+        if !lookup.is_early || entry.link.is_some() || entry.digest.is_some() {
+            return Ok(entry.digest.clone());
+        }
+        let mirror_request =
+            &MirrorRequest { index_entry: Arc::default(), ..self.mirror_request.clone() };
+        let repeated = MirrorFetch { mirror_request, ..*self };
+        Ok(Box::pin(repeated.index_entry()).await?.digest.clone())
     }
 }

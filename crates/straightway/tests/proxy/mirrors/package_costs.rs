@@ -191,3 +191,39 @@ fn the_first_wheels_share_one_probe_for_a_centre() {
     });
     assert_eq!(service.origin.asked(PROBE).len(), 1);
 }
+
+#[test]
+fn a_package_that_is_published_during_its_lookup_is_verified() {
+    let service = Service::start(Kind::Npm, b"file");
+    let listed = format!(r#"{{"dist":{{"tarball":"{}","shasum":"{:040}"}}}}"#, service.url(0), 0);
+    service.origin.answers(VERSION, [Reply::status(404), Reply::ok(listed)]);
+    service.origin.answers("/demo", [Reply::status(404)]);
+    let mirror = Mirror::of(&service);
+    assert!(!mirror.try_get(&service.path(0), &[]).is_ok_and(|answer| answer.status == 200));
+    assert!(service.origin.asked(VERSION).len() > 1);
+}
+
+#[test]
+fn a_login_whose_condition_fails_starts_no_download() {
+    let service = Service::private(Kind::Npm, b"file");
+    let mirror = Mirror::of(&service);
+    assert_eq!(mirror.get(&service.path(0), &[&login(ANN), "if-match: \"other\""]).status, 412);
+    assert_eq!(service.downloads(), [""; 0]);
+}
+
+#[test]
+fn a_login_gets_its_package_while_the_index_of_another_hangs() {
+    let service = Service::private(Kind::Npm, b"file");
+    let mirror = Mirror::of(&service);
+    let download = |user| mirror.check(&service.path(0), &[&login(user)], b"file");
+    let lookups = service.hold_replies(VERSION);
+    scope(|threads| {
+        threads.spawn(|| download(ANN));
+        let _hold = lookups.recv_timeout(PATIENCE).unwrap();
+        drop(lookups);
+        download(BOB);
+        let is_next_lookup =
+            |asked: &Asked| asked.target == "/demo" && asked.field("authorization") == Some(ANN);
+        assert_eq!(service.origin.count(is_next_lookup), 0, "the first lookup has timed out");
+    });
+}
