@@ -38,6 +38,8 @@ use crate::route::{LocatedResource, MirrorRouting};
 
 /// How many links of a page are looked up in the cache at a time.
 const LINKS_PER_LOOKUP: usize = 8192;
+/// The stored sources of a page are an imported document and the last page of the service, in that order.
+const MAX_SOURCES: usize = 2;
 
 impl MirrorHandler<'_> {
     /// Builds a package's index page from the last page that upstream sent and from this node's artifact records. Returns `None` if the
@@ -46,12 +48,21 @@ impl MirrorHandler<'_> {
         self.empty_page(records)?;
         // Allow a briefly outdated page only on an offline mirror. An online service may revoke the client's access at any time.
         let reuse_policy = self.mirrors.reuse_policy(self.client_request.is_offline());
-        let key = (records.result_cache_key(), self.page_key());
-        let make_plan = self.plan_without_service(records).boxed();
-        let plan =
-            self.mirrors.recent_results.plans.get_or_compute(key, reuse_policy, make_plan).await?;
-        let page = self.made_page(records, &plan).boxed().await?;
-        Some(self.respond_with(page.response.clone()?))
+        // A source that breaks midway must not hide the imported versions, so each further attempt leaves out one more.
+        for max_sources in (0..=MAX_SOURCES).rev() {
+            let key = (records.result_cache_key(), self.page_key(), max_sources);
+            let make_plan = self.plan_without_service(records, max_sources).boxed();
+            let plans = &self.mirrors.recent_results.plans;
+            if let Some(plan) = plans.get_or_compute(key, reuse_policy, make_plan).await
+                && let Some(page) = self.made_page(records, &plan).boxed().await
+            {
+                return Some(self.respond_with(page.response.clone()?));
+            }
+            if records.all().is_empty() && self.imported_document().boxed().await.is_none() {
+                break;
+            }
+        }
+        None
     }
 
     /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` belongs to that page. Returns
@@ -106,12 +117,17 @@ impl MirrorHandler<'_> {
             || matches!(complete_pages.get(self.page_version(&records, headers)), Some((true, _)))
     }
 
-    /// Returns `None` if nothing could change the stored page.
-    async fn plan_without_service(&self, records: &RecordReader<'_>) -> Option<PagePlan> {
+    /// Returns `None` if nothing could change the stored page, or if a source cannot be read.
+    async fn plan_without_service(
+        &self,
+        records: &RecordReader<'_>,
+        max_sources: usize,
+    ) -> Option<PagePlan> {
         let is_offline = self.client_request.is_offline();
         let last_page = self.last_page(None).boxed().await;
         let has_page = last_page.is_some() || self.has_page_at_former_path().boxed().await;
-        let sources: Vec<_> = self.imported_document().await.into_iter().chain(last_page).collect();
+        let sources: Vec<_> =
+            self.imported_document().await.into_iter().chain(last_page).take(max_sources).collect();
         let is_substitute = sources.iter().any(|source| source.is_substitute);
         if !is_offline && !is_substitute && records.all().is_empty() {
             return None;
@@ -141,7 +157,8 @@ impl MirrorHandler<'_> {
                 vec![self.current_page(plan.sources.first()).await?]
             } else {
                 let last_page = self.last_page(None).boxed().await;
-                self.imported_document().await.into_iter().chain(last_page).collect()
+                let stored = self.imported_document().await.into_iter().chain(last_page);
+                stored.take(plan.sources.len()).collect()
             };
             // Another form may have taken the place of the planned one.
             let is_substitute = sources.iter().any(|source| source.is_substitute);

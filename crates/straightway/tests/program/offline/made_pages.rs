@@ -1,10 +1,15 @@
 //! The package pages that a node changes: their dates, their length, and how often they are made.
+use std::thread::scope;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use straightway_testing::skips_long_test;
+use straightway_testing::{random_bytes, skips_long_test};
 
 use super::KEEP;
+use crate::origins::pulls::Puller;
 use crate::origins::site::{Site, wait_until_idle};
-use crate::origins::{Origin, Reply};
+use crate::origins::{Incoming, Origin, Reply};
 
 const PUBLISHED: &str = "2020-01-01T00:00:00.000Z";
 const MODIFIED: &str = "2024-01-01T00:00:00.000Z";
@@ -117,4 +122,55 @@ fn a_document_of_100_mb_keeps_its_withdrawn_version() {
     assert_lists(&site, 100);
     site.go_offline();
     assert_lists(&site, 1);
+}
+
+#[test]
+fn a_stored_page_that_breaks_midway_hides_no_imported_version() {
+    let registry = Origin::start();
+    publish(&registry, 1..2, 0);
+    let first = Site::connected(&route(&registry));
+    first.warm("npm:a@1.0.0", &[]);
+    let long = json!({ "versions": {}, "readme": STANDARD.encode(random_bytes(1, 3 << 20)) });
+    registry.answers("/a", [Reply::ok(long.to_string()).with("etag: \"long\"")]);
+    let mut site = Site::connected(&format!("verify_ahead = '1MiB'\n{}", route(&registry)));
+    let get = |site: &Site, coding: &str| {
+        Incoming::open(site.node.data, "GET", "/npm/a", &[coding]).unwrap().whole().unwrap()
+    };
+    let stored = get(&site, "accept-encoding: gzip").body;
+    site.go_offline();
+    site.run(&["import", &first.export(&["npm:"])]);
+    site.restart_with_cache(|cache| {
+        let late_bytes = &stored[stored.len() * 5 / 6..][..16];
+        let offset = memchr::memmem::find(cache, late_bytes).unwrap();
+        cache[offset] ^= 1;
+    });
+    assert!(get(&site, "accept-encoding: identity").json()["versions"]["1.0.0"].is_object());
+}
+
+#[test]
+fn pages_that_wait_for_their_service_do_not_hold_up_that_of_an_outage() {
+    let registry = Origin::start();
+    publish(&registry, 1..2, 0);
+    let site = Site::connected(&route(&registry));
+    site.warm("npm:a@1.0.0", KEEP);
+    let client = site.client();
+    let (held, hold) = Reply::ok(r#"{"versions":{}}"#).with("etag: \"0\"").held_at(13);
+    registry.answers("/a", [held]);
+    scope(|threads| {
+        let waiting = ["a.example", "b.example", "c.example", "d.example"].map(|host| {
+            let before = registry.asked("/a").len();
+            let other = Puller { host, ..Puller::new(site.node.data) };
+            let download = threads.spawn(move || other.found("/npm/a").unwrap());
+            registry.wait_for("/a", |asked| asked.len() > before);
+            download
+        });
+        // This request gives the last writer time to begin.
+        assert_eq!(client.get("/npm/other").unwrap().status, 404);
+        registry.answers("/a", [Reply::status(503)]);
+        assert!(client.found("/npm/a").unwrap().json()["versions"]["1.0.0"].is_object());
+        hold.release();
+        for download in waiting {
+            assert!(download.join().unwrap().json()["versions"]["1.0.0"].is_object());
+        }
+    });
 }
