@@ -47,6 +47,12 @@ fn page(site: &Site) -> Bytes {
     site.finish(download).expect("an end").expect("a page").remove(0)
 }
 
+fn compressed_page(site: &Site, public_url: Option<&'static str>) -> Bytes {
+    let download =
+        site.machines[0].spawn(|node| async move { node.compressed_page(public_url).await });
+    site.finish(download).expect("an end")
+}
+
 fn lists(page: &Bytes, number: u8) -> bool {
     let document: serde_json::Value = serde_json::from_slice(page).expect("JSON");
     document["versions"][Repository::Package.version(number).revision()].is_object()
@@ -124,8 +130,9 @@ fn a_page_is_made_from_records_once_until_a_file_is_gone() {
     run(&site, Command::Import(Repository::Package.version(1), None));
     let first = page(&site);
     assert!(lists(&first, 0) && lists(&first, 1));
+    let compressed = compressed_page(&site, None);
     site.timeline.pass(Duration::from_secs(5));
-    assert_eq!(page(&site).as_ptr(), first.as_ptr(), "it was made again");
+    assert_eq!(compressed_page(&site, None).as_ptr(), compressed.as_ptr(), "it was made again");
 
     let losing = site.machines[0]
         .spawn(|node| async move { node.lose(Repository::Package.version(1)).await });
@@ -148,4 +155,36 @@ fn a_page_with_a_withdrawn_version_is_remembered_while_that_of_the_service_is_fr
     assert!(lists(&page(&site), 1) && remembered(&site, Repository::Package, 0)[0]);
     site.timeline.pass(Duration::from_millis(301));
     assert!(!remembered(&site, Repository::Package, 0)[0]);
+}
+
+#[test]
+fn a_compressed_page_with_public_links_is_made_once_for_each_address() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Package]);
+    let site = Site::start(offline_site(1)).expect("a node");
+    run(&site, Command::Import(Repository::Package.version(0), Some(HoldTime::Forever)));
+    let page_at = |url| compressed_page(&site, Some(url));
+    let first = page_at("https://first.test");
+    assert_ne!(page_at("https://second.test"), first);
+    site.timeline.pass(Duration::from_secs(5));
+    assert_eq!(page_at("https://first.test").as_ptr(), first.as_ptr(), "it was made again");
+}
+
+#[test]
+fn a_made_page_gets_renewed_signatures_although_its_source_keeps_its_etag() {
+    let _alone = ONE_TEST.lock();
+    let site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a node");
+    let withdrawn = Repository::Package.version(1);
+    run(&site, Command::Warm(Target::Exact(withdrawn), HoldTime::Forever));
+    site.service.state().withdrawn.insert(withdrawn);
+    for query in ["?signature=1", "?signature=2"] {
+        site.service.state().link_query = query;
+        site.timeline.pass(2 * NAME_LIFETIME);
+        page(&site);
+        site.timeline.rest();
+        site.timeline.pass(Duration::from_secs(61));
+        let made = page(&site);
+        assert!(lists(&made, 1) && String::from_utf8_lossy(&made).contains(query), "{made:?}");
+        site.timeline.rest();
+    }
 }

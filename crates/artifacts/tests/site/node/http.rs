@@ -37,7 +37,8 @@ impl Node {
         let host = parts.headers.entry(HOST).or_insert(HeaderValue::from_static(NODE_HOST));
         let host = host.to_str().ok()?.to_owned();
         let route = self.proxy.routes.load().choose(&host, parts.uri.path()).ok()??.clone();
-        let client = ClientInfo { is_member, ..ClientInfo::default() };
+        let public_url = parts.extensions.remove();
+        let client = ClientInfo { is_member, public_url, ..ClientInfo::default() };
         Some(Arc::new(ProxyRequest::new(
             route,
             &host,

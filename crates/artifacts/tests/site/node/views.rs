@@ -1,13 +1,15 @@
 //! What clients and operators can see of a node.
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
 use http::Request;
-use http::header::{AUTHORIZATION, HOST};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, HOST};
 use http::request::Parts;
+use straightway_proxy::PublicUrl;
 use straightway_proxy::key::ResponseKey;
 
 use super::http::NODE_HOST;
@@ -54,6 +56,18 @@ impl Node {
             return Err(response.status().as_u16());
         }
         response.into_body().try_collect().await.map_err(|_| 0)
+    }
+
+    /// The very buffer in which a client that accepts gzip gets the document of the package.
+    pub(crate) async fn compressed_page(&self, public_url: Option<&str>) -> Bytes {
+        let mut parts = client_request(Repository::Package, &Repository::Package.tag_path(), None);
+        parts.headers.insert(ACCEPT_ENCODING, "gzip".parse().expect("a value"));
+        if let Some(url) = public_url {
+            parts.extensions.insert(Arc::new(url.parse::<PublicUrl>().expect("a URL")));
+        }
+        let response = self.get_as_client(parts).await.expect("a route");
+        assert_eq!(response.headers()["content-encoding"], "gzip");
+        response.into_body().try_next().await.expect("a page").expect("a buffer")
     }
 
     /// Whether the thread would answer such a download without a lookup.

@@ -74,6 +74,8 @@ pub(crate) struct ServiceState {
     /// The number of the version that each default tag names, unless that is 0.
     pub(crate) tags: BTreeMap<Repository, u8>,
     pub(crate) withdrawn: BTreeSet<Version>,
+    /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
+    pub(crate) link_query: &'static str,
     pub(crate) is_guest_revoked: bool,
     /// How often it has refused the guest.
     pub(crate) guest_refusals: usize,
@@ -219,17 +221,18 @@ impl ServiceState {
         let versions = self.published(package).map(|version| {
             let tarball = &version.files()[0];
             let dist = json!({
-                "tarball": format!("http://{}{NPM_PATH}{}", asked.field("host").unwrap_or_default(), tarball.path),
+                "tarball": format!("http://{}{NPM_PATH}{}{}", asked.field("host").unwrap_or_default(), tarball.path, self.link_query),
                 "integrity": format!("sha512-{}", BASE64.encode(&Sha512::digest(&tarball.bytes))),
             });
             let number = version.revision();
             (number, json!({ "name": package.path(), "version": number, "dist": dist }))
         });
-        Some(document(&json!({
+        let page = document(&json!({
             "name": package.path(),
             "dist-tags": { "latest": self.tagged(package).revision() },
             "versions": versions.collect::<Value>(),
-        })))
+        }));
+        Some(if self.link_query.is_empty() { page } else { page.with("etag: W/\"signed\"") })
     }
 
     fn file(&self, repository: Repository, rest: &str) -> Option<&'static File> {
