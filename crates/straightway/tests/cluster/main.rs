@@ -22,6 +22,7 @@ mod load;
 mod members;
 mod mirror_clients;
 mod mirror_codings;
+mod mirror_installs;
 mod mirror_links;
 mod mirror_refusals;
 mod mirror_s3;

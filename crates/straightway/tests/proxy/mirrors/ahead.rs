@@ -181,7 +181,9 @@ fn an_office_follows_no_document_of_its_centre() {
 fn a_client_that_has_joined_a_refused_guess_gets_no_stale_document() {
     let registry = Origin::answering(reply);
     let mirror = mirror_of(&registry, LONG_TTL);
-    download(&mirror, document, 0..1);
+    // The stale copy must be for the host name that the later clients use.
+    mirror.node.client().get("/npm/p00").unwrap();
+    mirror.wait_until_idle();
     mirror.expire("");
     let (refusal, hold) = Reply::status(429).held();
     registry.answers("/p00", [refusal, Reply::ok("{}")]);

@@ -2,15 +2,18 @@
 use std::io::Read as _;
 
 use flate2::read::GzDecoder;
+use straightway_testing::random_bytes;
 
 use super::documents::{gzip, json};
 use super::node::Mirror;
+use crate::delivery::damage;
 use crate::origins::Reply;
 use crate::origins::kinds::Kind;
 use crate::origins::service::Service;
 use crate::process::Answer;
 
 const GZIP: &str = "accept-encoding: gzip";
+const MODIFIED: &str = "last-modified: Mon, 01 Jan 2024 00:00:00 GMT";
 
 fn package(root: &str, versions: usize) -> Vec<u8> {
     let version = |number| format!(r#"{{"tarball":"{root}/demo/-/demo-1.0.{number}.tgz"}}"#);
@@ -121,4 +124,34 @@ fn the_base_url_of_a_compressed_conda_index_leads_to_the_node() {
     assert!(unpacked(&answer) == expected);
     mirror.check(&service.index(), &[], &expected);
     assert_eq!(mirror.get(&service.index(), &[GZIP, &holding(&answer)]).status, 304);
+}
+
+#[test]
+fn a_page_that_began_as_text_goes_on_as_text() {
+    let service = Service::start(Kind::Go, b"module");
+    let text = "v1.0.0\n".repeat(100);
+    let page = Reply::ok(text.clone()).with(MODIFIED);
+    // A new page of unknown length would be compressed.
+    service.origin.answers(service.kind.index(), [page.clone().cut_at(300), page.chunked()]);
+    Mirror::of(&service).check(&service.index(), &[GZIP], text.as_bytes());
+}
+
+#[test]
+fn a_compressed_page_with_only_a_date_goes_on_only_with_the_same_bytes() {
+    let stored = gzip(&random_bytes(1, 3 << 20));
+    let same_text = [gzip(b""), stored.clone()].concat();
+    let dated =
+        |bytes: &[u8]| Reply::ok(bytes.to_vec()).with("content-encoding: gzip").with(MODIFIED);
+    for (later, expected) in [(&stored, Some(true)), (&same_text, None)] {
+        let service = Service::start(Kind::Go, b"module");
+        service.origin.answers(service.kind.index(), [dated(&stored), dated(later)]);
+        let mut mirror =
+            Mirror::start(&service.route(), &["--size", "64MiB", "--verify-ahead", "1MiB"]);
+        mirror.check(&service.index(), &[GZIP], &stored);
+        mirror.wait_for_keys("/list", 1);
+        mirror.restart_after(|cache| damage(cache, &stored[stored.len() * 5 / 6..]));
+        let answer = mirror.try_get(&service.index(), &[GZIP]).ok();
+        assert_eq!(answer.map(|answer| answer.body == stored), expected);
+        assert!(service.origin.asked(service.kind.index()).len() > 1);
+    }
 }

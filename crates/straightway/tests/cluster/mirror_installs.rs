@@ -1,0 +1,60 @@
+//! An install through one member repeats no work at the others.
+use serde_json::{Value, json};
+use straightway_testing::origin::{Origin, Reply};
+
+use crate::nodes::{Nodes, Setup};
+use crate::scripted::kinds::Kind;
+use crate::scripted::service::Service;
+use crate::stripes::{config, start};
+
+const PACKAGES: u8 = 24;
+/// After this many expected requests, a member believes in an install.
+const FIRST: usize = 8;
+
+fn wait_until_idle(nodes: &Nodes) {
+    nodes.wait_for("all are idle", |nodes| {
+        (0..3).all(|member| nodes.stats(member)["routes"]["background_tasks"] == 0)
+    });
+}
+
+#[test]
+fn a_tarball_that_one_member_fetches_ahead_is_fetched_once_for_all() {
+    let registry = Origin::start();
+    let names = (0..PACKAGES).map(|number| format!("p{number:02}"));
+    let tarballs: Vec<_> =
+        names.clone().map(|name| format!("/{name}/-/{name}-1.0.0.tgz")).collect();
+    for path in &tarballs {
+        registry.answers(path, [Reply::ok(path.clone()).with("etag: \"1\"")]);
+    }
+    let config = config(&format!("[[route]]\nmirror = 'npm'\norigin = '{}'\n", registry.url()));
+    let nodes = start(&config, Vec::new());
+    let audit = names.map(|name| (name, json!(["1.0.0"]))).collect::<Value>().to_string();
+    let audit_path = "/npm/-/npm/v1/security/advisories/bulk";
+    nodes.client(0).request("POST", audit_path, &[], Some(audit.as_bytes())).unwrap();
+    for (member, count) in [(0, FIRST), (0, tarballs.len()), (1, tarballs.len())] {
+        for path in &tarballs[..count] {
+            assert_eq!(nodes.get(member, &format!("/npm{path}"), &[]).body, path.as_bytes());
+        }
+        wait_until_idle(&nodes);
+        for path in &tarballs {
+            assert_eq!(registry.asked(path).len(), 1, "{path} after {count} at {member}");
+        }
+    }
+}
+
+#[test]
+fn a_member_reads_a_relayed_index_into_a_table_once() {
+    let service = Service::start(Kind::PyPiOneHost, &[0]);
+    (1..PACKAGES).for_each(|number| service.publish(&[number]));
+    let config = config(&(service.route() + "ttl = '1h'\n"));
+    let filter = "straightway_proxy::mirror::index_tables=debug";
+    let setup = Setup { env: vec![("STRAIGHTWAY_LOG".into(), filter.into())], ..Setup::default() };
+    let nodes = start(&config, vec![setup; 3]);
+    assert_eq!(nodes.get(0, &service.index(), &[]).status, 200);
+    wait_until_idle(&nodes);
+    for number in 0..PACKAGES {
+        assert_eq!(nodes.get(0, &service.path(number.into()), &[]).body, [number]);
+    }
+    let reads = [0, 1, 2].map(|member| nodes.log(member).matches("into a table").count());
+    assert_eq!(reads.iter().max(), Some(&1), "{reads:?}");
+}
