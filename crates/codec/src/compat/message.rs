@@ -1,4 +1,5 @@
 //! A value with its metadata, as one archive.
+use std::cmp::Reverse;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rkyv::{Archive, Deserialize, Serialize};
@@ -84,7 +85,7 @@ impl Default for MessageMetadata {
 impl<T> ZeroCopyMessage<T> {
     /// Creates a message of version 1, with the current time and the default metadata.
     pub fn new(id: String, payload: T) -> Self {
-        let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
+        let timestamp = unix_seconds();
         Self { id, timestamp, payload, metadata: MessageMetadata::default(), version: 1 }
     }
 
@@ -94,17 +95,58 @@ impl<T> ZeroCopyMessage<T> {
         Self { metadata, ..self }
     }
 
-    /// Sets the priority. Higher values go first.
+    /// Sets the priority. Higher values go first in [`Self::in_delivery_order`].
     #[must_use]
     pub fn with_priority(mut self, priority: u8) -> Self {
         self.metadata.priority = priority;
         self
     }
 
-    /// Sets the lifetime in seconds.
+    /// Sets the lifetime in seconds, after which [`Self::in_delivery_order`] drops the message.
     #[must_use]
     pub fn with_ttl(mut self, ttl: u64) -> Self {
         self.metadata.ttl = Some(ttl);
         self
+    }
+
+    /// Whether the lifetime is over by this machine's clock. A lifetime above zero ends up to a second late, because `timestamp` is
+    /// rounded down. The codecs do not check this, so that stored messages stay readable.
+    pub fn is_expired(&self) -> bool {
+        self.is_expired_at(unix_seconds())
+    }
+
+    /// Orders pending messages for sending or handling, highest priority first. Messages of equal priority stay in their order. A message
+    /// is dropped if it [has expired](Self::is_expired) when its turn comes.
+    pub fn in_delivery_order(mut messages: Vec<Self>) -> impl Iterator<Item = Self> {
+        messages.sort_by_key(|message| Reverse(message.metadata.priority));
+        messages.into_iter().filter(|message| !message.is_expired())
+    }
+
+    fn is_expired_at(&self, now: u64) -> bool {
+        self.metadata.ttl.is_some_and(|ttl| ttl == 0 || now.saturating_sub(self.timestamp) > ttl)
+    }
+}
+
+fn unix_seconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lifetime_never_ends_early() {
+        let message = ZeroCopyMessage { timestamp: 100, ..ZeroCopyMessage::new(String::new(), ()) };
+        assert!(!message.is_expired_at(u64::MAX));
+        for (ttl, now, is_expired) in [
+            (1, 0, false),
+            (1, 101, false),
+            (1, 102, true),
+            (0, 100, true),
+            (u64::MAX, u64::MAX, false),
+        ] {
+            assert_eq!(message.clone().with_ttl(ttl).is_expired_at(now), is_expired, "{ttl} {now}");
+        }
     }
 }

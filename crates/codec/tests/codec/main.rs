@@ -1,6 +1,7 @@
 //! The crate through its public API. Tests that count for the whole process are programs of their own.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test that cannot go on says so")]
 mod compat;
+mod compat_delivery;
 mod compat_system;
 #[cfg(all(feature = "unaligned", feature = "zstd"))]
 mod examples;
