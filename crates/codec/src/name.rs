@@ -1,4 +1,5 @@
-//! The number that stands for the name of a type.
+//! The names of types: their aliases, and the numbers that stand for them.
+use std::collections::HashMap;
 
 /// Hashes a type name to the id used in message headers (32-bit FNV-1a). The registry rejects names whose ids collide.
 pub const fn type_id(name: &str) -> u32 {
@@ -10,4 +11,27 @@ pub const fn type_id(name: &str) -> u32 {
         at += 1;
     }
     hash
+}
+
+/// The entries of a registry, by the names of their types.
+#[derive(Debug, Clone)]
+pub(crate) struct TypeNames<T> {
+    pub(crate) types: HashMap<String, T>,
+    pub(crate) aliases: HashMap<String, String>,
+}
+
+impl<T> Default for TypeNames<T> {
+    fn default() -> Self {
+        Self { types: HashMap::new(), aliases: HashMap::new() }
+    }
+}
+
+impl<T> TypeNames<T> {
+    /// Looks up a name or an alias. A type wins over an alias of the same name.
+    pub(crate) fn find(&self, name: &str) -> Option<&T> {
+        let target = |alias: &&str| self.aliases.get(*alias).map(String::as_str);
+        let names = std::iter::successors(Some(name), target);
+        // Limit the number of lookups, because aliases may form a cycle.
+        names.take(self.aliases.len() + 1).find_map(|name| self.types.get(name))
+    }
 }

@@ -12,7 +12,7 @@ use crate::error::CodecError;
 use crate::fingerprint::fingerprint;
 use crate::header::Header;
 use crate::json::JsonCodec;
-use crate::name::type_id;
+use crate::name::{TypeNames, type_id};
 
 type ValidateFn = fn(&[u8]) -> Result<(), CodecError>;
 type TranscodeFn = fn(&[u8], &mut PooledBuffer) -> Result<(), CodecError>;
@@ -79,7 +79,7 @@ struct RegisteredType {
 #[derive(Debug, Default)]
 pub struct TypeRegistry {
     types: HashMap<u32, RegisteredType>,
-    names: HashMap<String, u32>,
+    names: TypeNames<u32>,
 }
 
 /// Builds a [`TypeRegistry`].
@@ -131,10 +131,10 @@ impl RegistryBuilder {
             Some(_) => return Err(refuse("another type has the same id; choose another name")),
             None => {}
         }
-        if self.registry.names.contains_key(T::NAME) {
+        if self.registry.names.aliases.contains_key(T::NAME) {
             return Err(refuse("its name is the alias of another type"));
         }
-        self.registry.names.insert(T::NAME.to_owned(), info.id);
+        self.registry.names.types.insert(T::NAME.to_owned(), info.id);
         let known = RegisteredType { current: info, others: Vec::new(), conversions: Vec::new() };
         self.registry.types.insert(info.id, known);
         Ok(self)
@@ -186,12 +186,13 @@ impl RegistryBuilder {
     /// [`CodecError::Registration`] when the alias is taken or the type is not registered.
     pub fn add_alias(&mut self, alias: &str, name: &str) -> Result<&mut Self, CodecError> {
         let refuse = |reason| CodecError::Registration { name: alias.to_owned(), reason };
-        let id = self.registry.names.get(name).copied();
-        let id = id.ok_or_else(|| refuse("the type that it is to stand for is not registered"))?;
-        if self.registry.names.contains_key(alias) {
+        if self.registry.names.find(name).is_none() {
+            return Err(refuse("the type that it is to stand for is not registered"));
+        }
+        if self.registry.names.find(alias).is_some() {
             return Err(refuse("the name is taken"));
         }
-        self.registry.names.insert(alias.to_owned(), id);
+        self.registry.names.aliases.insert(alias.to_owned(), name.to_owned());
         Ok(self)
     }
 
@@ -218,7 +219,7 @@ impl TypeRegistry {
 
     /// Returns the current version of a type, by its name or an alias.
     pub fn get_type_info(&self, name: &str) -> Option<&TypeInfo> {
-        self.names.get(name).and_then(|id| self.types.get(id)).map(|known| &known.current)
+        self.names.find(name).and_then(|id| self.types.get(id)).map(|known| &known.current)
     }
 
     /// Looks up the type of a message and validates its payload. Allocates nothing.

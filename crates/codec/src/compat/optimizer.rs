@@ -1,15 +1,13 @@
-//! Collects serialisation statistics for each message type, and suggests optimizations from them.
+//! The statistics and rules of the crate's optimizer, for types that are named at run time.
 use std::collections::HashMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use crate::optimizer::{
-    MIN_COMPRESS_BYTES, OptimizationStrategy, POOL_AFTER_MESSAGES, SLOW_ENCODE_TIME,
-};
+use crate::optimizer::{self, MIN_COMPRESS_BYTES, OptimizationStrategy, Plan, decide};
 
 const MAX_TYPES: usize = 1 << 16;
 const PREALLOCATE_BELOW_BYTES: u32 = 1000;
-const CACHE_TTL: Duration = Duration::from_mins(1);
+const CACHE_TTL_MS: u16 = 60_000;
 
 /// Another name for `SerializationOptimizer`, used by [`ZeroCopySystem`](super::ZeroCopySystem).
 pub type PerformanceOptimizer = SerializationOptimizer;
@@ -37,6 +35,8 @@ pub struct SerializationOptimizer {
 
 #[derive(Debug, Clone, Default)]
 struct Record {
+    samples: optimizer::TypeStats,
+    /// The part of `samples` that callers can borrow.
     stats: TypeStats,
     /// The strategies in force, at most one of each kind.
     applied: Vec<OptimizationStrategy>,
@@ -50,14 +50,16 @@ impl SerializationOptimizer {
 
     /// Counts a message of `size` bytes that took `duration` to encode.
     pub fn record_serialization(&mut self, type_name: &str, size: usize, duration: Duration) {
-        let Some(Record { stats, .. }) = self.record_of(type_name) else { return };
-        stats.serialization_count += 1;
-        stats.total_serialization_time = stats.total_serialization_time.saturating_add(duration);
-        stats.total_size = stats.total_size.saturating_add(size as u64);
-        stats.average_size = stats.total_size as f64 / stats.serialization_count as f64;
-        stats.average_time = Duration::from_nanos_u128(
-            stats.total_serialization_time.as_nanos() / u128::from(stats.serialization_count),
-        );
+        let Some(Record { samples, stats, .. }) = self.record_of(type_name) else { return };
+        samples.serialization_count += 1;
+        samples.add_sample(size, duration);
+        *stats = TypeStats {
+            serialization_count: samples.serialization_count,
+            total_serialization_time: samples.total_serialization_time,
+            total_size: samples.total_size,
+            average_size: samples.average_size,
+            average_time: samples.average_time,
+        };
     }
 
     /// The strategies that the statistics of a type suggest, in this order:
@@ -69,22 +71,16 @@ impl SerializationOptimizer {
     /// | `Compress` from 1,024 bytes on | the mean size is above 1,024 bytes |
     /// | `Cache` for a minute | the mean time is above 1 ms |
     pub fn optimize_type(&self, type_name: &str) -> Vec<OptimizationStrategy> {
-        let Some(stats) = self.type_stats(type_name) else { return Vec::new() };
-        let type_name = || type_name.to_owned();
-        let mut strategies = Vec::new();
-        if stats.total_size > 0 && stats.average_size < f64::from(PREALLOCATE_BELOW_BYTES) {
-            let size = usize::try_from(stats.total_size / stats.serialization_count).unwrap_or(0);
-            strategies.push(OptimizationStrategy::PreAllocate { type_name: type_name(), size });
-        }
-        if stats.serialization_count > POOL_AFTER_MESSAGES {
-            strategies.push(OptimizationStrategy::UsePool { type_name: type_name() });
-        }
-        if stats.average_size > f64::from(MIN_COMPRESS_BYTES) {
-            let threshold = usize::from(MIN_COMPRESS_BYTES);
-            strategies.push(OptimizationStrategy::Compress { type_name: type_name(), threshold });
-        }
-        if stats.average_time > SLOW_ENCODE_TIME {
-            strategies.push(OptimizationStrategy::Cache { type_name: type_name(), ttl: CACHE_TTL });
+        let Some(Record { samples, .. }) = self.types.get(type_name) else { return Vec::new() };
+        let Plan { pool, compress_from, cache_ms, .. } = decide(samples, Plan::default());
+        let compress_from = if compress_from < MIN_COMPRESS_BYTES { 0 } else { compress_from };
+        let cache_ms = if cache_ms > 0 { CACHE_TTL_MS } else { 0 };
+        let plan = Plan { reserve: 0, pool, compress_from, cache_ms };
+        let mut strategies = optimizer::strategies(plan, type_name);
+        if samples.total_size > 0 && samples.average_size < f64::from(PREALLOCATE_BELOW_BYTES) {
+            let size = usize::try_from(samples.total_size / samples.measured).unwrap_or(0);
+            let type_name = type_name.to_owned();
+            strategies.insert(0, OptimizationStrategy::PreAllocate { type_name, size });
         }
         strategies
     }

@@ -1,11 +1,11 @@
 //! Types by name, and the validation of their archives.
 use std::any::{self, TypeId};
-use std::collections::HashMap;
 use std::fmt;
 
 use super::archive::{self, Archivable};
 use super::error::{RegistryError, ValidationError};
 use super::label::TypeLabel;
+use crate::name::TypeNames;
 
 /// Maximum number of types in a registry. The same limit applies to aliases.
 const MAX_NAMES: usize = 1 << 16;
@@ -53,8 +53,7 @@ pub struct TypeInfo {
 /// A registry that looks up message types by name. It holds at most 65,536 types and 65,536 aliases.
 #[derive(Debug, Clone, Default)]
 pub struct TypeRegistry {
-    types: HashMap<String, Registration>,
-    aliases: HashMap<String, String>,
+    names: TypeNames<Registration>,
 }
 
 /// A registered name, with the Rust type that it stands for.
@@ -82,7 +81,7 @@ impl TypeRegistry {
         name: &str,
         version: u32,
     ) -> Result<(), RegistryError> {
-        if self.types.len() >= MAX_NAMES && !self.types.contains_key(name) {
+        if self.names.types.len() >= MAX_NAMES && !self.names.types.contains_key(name) {
             return Err(RegistryError::Full { limit: MAX_NAMES });
         }
         let label = TypeLabel::new(name, version);
@@ -98,7 +97,7 @@ impl TypeRegistry {
         };
         let archived = typeid::of::<T::Archived>();
         let registration = Registration { info, label, archived, rust_name: any::type_name::<T>() };
-        self.types.insert(name.to_owned(), registration);
+        self.names.types.insert(name.to_owned(), registration);
         Ok(())
     }
 
@@ -116,27 +115,20 @@ impl TypeRegistry {
 
     /// Returns a type, by its name or an alias.
     pub fn get_type_info(&self, type_name: &str) -> Option<&TypeInfo> {
-        self.find(type_name).map(|registration| &registration.info)
-    }
-
-    fn find(&self, type_name: &str) -> Option<&Registration> {
-        let names = std::iter::successors(Some(type_name), |name| {
-            self.aliases.get(*name).map(String::as_str)
-        });
-        // Limit the number of lookups, because aliases may form a cycle.
-        names.take(self.aliases.len() + 1).find_map(|name| self.types.get(name))
+        self.names.find(type_name).map(|registration| &registration.info)
     }
 
     /// Makes `alias` another name for `type_name`, which is a type or another alias and need not be registered yet. In lookups, a type wins
     /// over an alias of the same name. A new alias is ignored if the registry is full.
     pub fn add_alias(&mut self, alias: &str, type_name: &str) {
-        if self.aliases.len() < MAX_NAMES || self.aliases.contains_key(alias) {
-            self.aliases.insert(alias.to_owned(), type_name.to_owned());
+        if self.names.aliases.len() < MAX_NAMES || self.names.aliases.contains_key(alias) {
+            self.names.aliases.insert(alias.to_owned(), type_name.to_owned());
         }
     }
 
     pub(super) fn require(&self, type_name: &str) -> Result<&Registration, ValidationError> {
-        self.find(type_name)
+        self.names
+            .find(type_name)
             .ok_or_else(|| ValidationError::UnknownType { type_name: type_name.to_owned() })
     }
 }

@@ -17,7 +17,7 @@ pub struct Plan {
 }
 
 /// Buffer pooling is enabled for a type once more than this many messages have been encoded.
-pub(crate) const POOL_AFTER_MESSAGES: u64 = 100;
+const POOL_AFTER_MESSAGES: u64 = 100;
 /// Minimum payload size for compression, in bytes. Message types whose average size is at most this value use `MIN_SHORT_COMPRESS_BYTES`
 /// instead.
 pub(crate) const MIN_COMPRESS_BYTES: u16 = 1024;
@@ -33,7 +33,7 @@ const MIN_RATIO_SAMPLE_BYTES: u64 = 16 * 1024;
 /// How long an encoded message is cached, in milliseconds.
 const CACHE_TTL_MS: u16 = 250;
 /// Encoded forms are cached if encoding takes longer than this on average.
-pub(crate) const SLOW_ENCODE_TIME: Duration = Duration::from_millis(1);
+const SLOW_ENCODE_TIME: Duration = Duration::from_millis(1);
 
 /// Computes a type's next encoding [`Plan`] from its statistics and its current plan, `now`. A pure function.
 pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
@@ -42,7 +42,8 @@ pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
     }
     // Size the buffer for the largest recent message, because the mean would be too small for half of the messages. Shrink the reservation
     // only when it is more than twice that size, so that it does not change with every message.
-    let wanted = u32::try_from(stats.recent_max.next_multiple_of(64)).unwrap_or(u32::MAX);
+    let wanted =
+        u32::try_from(stats.recent_max.div_ceil(64).saturating_mul(64)).unwrap_or(u32::MAX);
     let settled = now.reserve >= wanted && now.reserve / 2 <= wanted;
     let reserve = if settled { now.reserve } else { wanted };
     let large = stats.average_size > f64::from(MIN_COMPRESS_BYTES);

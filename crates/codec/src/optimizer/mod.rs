@@ -14,9 +14,10 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 
 pub(crate) use applied::PlanOverrides;
-pub(crate) use decide::{MIN_COMPRESS_BYTES, POOL_AFTER_MESSAGES, SLOW_ENCODE_TIME};
+pub(crate) use decide::MIN_COMPRESS_BYTES;
 pub use decide::{Plan, decide};
 pub use strategy::OptimizationStrategy;
+pub(crate) use strategy::strategies;
 
 /// The mode of the optimizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -53,6 +54,19 @@ pub struct TypeStats {
     pub compressed_to: u64,
     /// Requests that were served from the cache of encoded messages.
     pub reused: u64,
+}
+
+impl TypeStats {
+    /// Adds a measured message to the totals and means.
+    pub(crate) fn add_sample(&mut self, size: usize, took: Duration) {
+        self.measured += 1;
+        self.total_serialization_time = self.total_serialization_time.saturating_add(took);
+        self.total_size = self.total_size.saturating_add(size as u64);
+        self.average_size = self.total_size as f64 / self.measured as f64;
+        let mean_ns = self.total_serialization_time.as_nanos() / u128::from(self.measured);
+        self.average_time = Duration::from_nanos_u128(mean_ns);
+        self.recent_max = (self.recent_max - self.recent_max / 16).max(size as u64);
+    }
 }
 
 /// Collects encoding statistics for each message type, and chooses the type's buffer size, pooling, compression and caching from them.
@@ -220,13 +234,8 @@ impl TypeProfile {
 
     pub(crate) fn record(&self, size: usize, took: Duration) {
         let mut state = self.state.lock();
-        let stats = &mut state.stats;
-        stats.measured += 1;
-        stats.total_serialization_time += took;
-        stats.total_size += size as u64;
-        let falling = stats.recent_max - stats.recent_max / 16;
-        stats.recent_max = falling.max(size as u64);
-        let decided = decide(&self.with_means(*stats), self.plan());
+        state.stats.add_sample(size, took);
+        let decided = decide(&self.with_count(state.stats), self.plan());
         self.plan.store(state.applied.apply_to(decided).pack(), Ordering::Relaxed);
     }
 
@@ -241,18 +250,11 @@ impl TypeProfile {
     }
 
     fn stats(&self) -> TypeStats {
-        self.with_means(self.state.lock().stats)
+        self.with_count(self.state.lock().stats)
     }
 
-    fn with_means(&self, stats: TypeStats) -> TypeStats {
-        let measured = stats.measured.max(1);
-        TypeStats {
-            serialization_count: self.count.load(Ordering::Relaxed),
-            average_size: stats.total_size as f64 / measured as f64,
-            average_time: stats.total_serialization_time
-                / u32::try_from(measured).unwrap_or(u32::MAX),
-            ..stats
-        }
+    fn with_count(&self, stats: TypeStats) -> TypeStats {
+        TypeStats { serialization_count: self.count.load(Ordering::Relaxed), ..stats }
     }
 }
 
@@ -287,6 +289,15 @@ mod tests {
                 shown.iter().any(|strategy| matches!(strategy, OptimizationStrategy::Cache { .. }))
             );
         }
+    }
+
+    #[test]
+    fn huge_measurements_saturate() {
+        let optimizer = SerializationOptimizer::new(OptimizerMode::On);
+        for _ in 0..2 {
+            optimizer.record_serialization("t", usize::MAX, Duration::MAX);
+        }
+        assert_eq!(optimizer.report()[0].1.total_serialization_time, Duration::MAX);
     }
 
     #[test]

@@ -52,7 +52,7 @@ impl SerializationOptimizer {
     }
 }
 
-fn strategies(plan: Plan, type_name: &str) -> Vec<OptimizationStrategy> {
+pub(crate) fn strategies(plan: Plan, type_name: &str) -> Vec<OptimizationStrategy> {
     let type_name = || type_name.to_owned();
     let size = plan.reserve as usize;
     let pre =
