@@ -29,22 +29,13 @@ thread_local! {
 #[inline]
 pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
     // The thread-local is unavailable while the thread exits, and is empty if serialising one value encodes another.
-    let mut taken = TakenScratch(SCRATCH.try_with(Cell::take).ok().flatten());
-    act(taken.0.get_or_insert_with(EncodeScratch::boxed))
-}
-
-/// Gives scratch memory back to the thread when it is dropped. The caller's result is thus written in place, whereas moving it out of a
-/// closure of the thread-local would cause store-forwarding stalls.
-struct TakenScratch(Option<Box<EncodeScratch>>);
-
-impl Drop for TakenScratch {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some(mut scratch) = self.0.take() {
-            scratch.trim();
-            SCRATCH.try_with(|slot| slot.set(Some(scratch))).unwrap_or_default();
-        }
-    }
+    let idle = SCRATCH.try_with(Cell::take).ok().flatten();
+    let mut scratch = idle.unwrap_or_else(EncodeScratch::boxed);
+    // Returning the result through a closure of the thread-local would cause store-forwarding stalls.
+    let result = act(&mut scratch);
+    scratch.trim();
+    SCRATCH.try_with(|slot| slot.set(Some(scratch))).unwrap_or_default();
+    result
 }
 
 impl EncodeScratch {

@@ -1,4 +1,5 @@
 //! The writer used by serialisers. It fills a buffer, and can flush the buffer to a callback if the message outgrows it.
+use std::sync::atomic::{Ordering, compiler_fence};
 use std::{fmt, io};
 
 use rkyv::ser::{Positional, Writer};
@@ -132,7 +133,15 @@ impl<'a> Sink<'a> {
         } else {
             return;
         };
-        room.copy_from_slice(bytes);
+        if bytes.len() == 8 {
+            // rkyv has just stored a string's length and offset separately, so one load of both would stall store forwarding. The fence
+            // only stops the compiler from merging the two copies.
+            room[..4].copy_from_slice(&bytes[..4]);
+            compiler_fence(Ordering::Release);
+            room[4..].copy_from_slice(&bytes[4..]);
+        } else {
+            room.copy_from_slice(bytes);
+        }
     }
 
     /// Flushes the buffer, and reserves its first `len` bytes for the caller to fill. Returns the start of the buffer, or `None` if the
