@@ -1,13 +1,21 @@
 //! `io::Write` for the buffers of a fixed capacity.
 use std::io;
 
-use crate::copy::{Reason, copy_counted};
+use crate::copy::{Reason, count_copied};
 use crate::error::BufferError;
 use crate::raw::buf_mut::FixedBuffer;
 
 /// Appends as much as fits, and returns the number of bytes.
 pub(crate) fn write(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> usize {
-    let written = copy_counted(buffer.spare(), bytes, Reason::Cursor);
+    let spare = buffer.spare();
+    let written = spare.len().min(bytes.len());
+    // glibc makes long copies with `rep movsb`, which some processors run at half speed on a reused buffer. Above the largest tier, a
+    // single copy is faster.
+    let step = if written <= 64 << 10 { 4096 } else { written };
+    for (to, from) in spare[..written].chunks_mut(step).zip(bytes[..written].chunks(step)) {
+        to.copy_from_slice(from);
+    }
+    count_copied(written, Reason::Cursor);
     buffer.mark_filled(written);
     written
 }

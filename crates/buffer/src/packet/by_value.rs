@@ -1,12 +1,12 @@
 //! Access to the thread-local pool with plain `BytesMut` values, which the caller must return explicitly.
 //!
-//! The fast paths move a buffer only as a whole, and never inside an `Option`. Otherwise the compiler loads it in other pieces than it has
-//! stored, and the store-forwarding stalls double the time. `ManuallyDrop` saves the destructor of placeholders, which own no memory.
+//! The fast paths keep a buffer's fields in registers, because a wide load after narrow stores causes a store-forwarding stall. An `Option`
+//! around the buffer would prevent that. `ManuallyDrop` saves the destructor of placeholders, which own no memory.
 use std::mem::ManuallyDrop;
 
 use bytes::BytesMut;
 
-use super::pool::{SIZES, allocate, class_for, class_of, has_room, is_oversized, with_local};
+use super::pool::{SIZES, UnboxedStack, allocate, class_for, class_of, is_oversized, with_local};
 
 /// Takes an empty [`BytesMut`] with room for `size` bytes from this thread's pool. Pass it to [`return_buffer`] for reuse; dropping it
 /// frees the memory. [`take_buffer`](crate::packet::take_buffer) recycles its buffer on drop.
@@ -24,17 +24,22 @@ use super::pool::{SIZES, allocate, class_for, class_of, has_room, is_oversized, 
 #[inline]
 pub fn get_buffer(size: usize) -> BytesMut {
     let mut buffer = ManuallyDrop::new(BytesMut::new());
-    let taken = with_local(|local| {
-        let stack = &mut local.unboxed[class_for(size)?];
-        buffer = ManuallyDrop::new(stack.remove(stack.len().checked_sub(1)?));
+    with_local(|local| {
+        let UnboxedStack { first, rest } = &mut local.unboxed[class_for(size)?];
+        if let Some(first) = first.take() {
+            buffer = ManuallyDrop::new(first);
+        } else {
+            buffer = ManuallyDrop::new(rest.remove(rest.len().checked_sub(1)?));
+        }
         local.stats.hits += 1;
         Some(())
     });
-    if taken.flatten().is_some() {
-        ManuallyDrop::into_inner(buffer)
-    } else {
-        unbox_or_allocate(size)
+    if buffer.capacity() == 0 {
+        buffer = ManuallyDrop::new(unbox_or_allocate(size));
     }
+    // The buffer is empty, but this makes the compiler move its fields one by one.
+    buffer.clear();
+    ManuallyDrop::into_inner(buffer)
 }
 
 #[cold]
@@ -57,33 +62,50 @@ fn unbox_or_allocate(size: usize) -> BytesMut {
 #[expect(clippy::inline_always, reason = "a call would move the buffer once more")]
 pub fn return_buffer(buffer: BytesMut) {
     let mut buffer = ManuallyDrop::new(buffer);
-    let kept = with_local(|local| {
-        let class = SIZES.iter().position(|size| *size == buffer.capacity())?;
+    buffer.clear();
+    if let Some(class) = SIZES.iter().position(|size| *size == buffer.capacity())
+        && (put::<true>(&mut buffer, class) || put::<false>(&mut buffer, class))
+    {
+        return;
+    }
+    return_slow(ManuallyDrop::into_inner(buffer));
+}
+
+/// Moves `buffer` into the `FIRST` place of its class, or behind the rest. Returns `false` if there is no room. A closure that tried both
+/// would be too large to inline.
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "a call would move the buffer once more")]
+fn put<const FIRST: bool>(buffer: &mut BytesMut, class: usize) -> bool {
+    let done = with_local(|local| {
+        let has_room = local.has_room(class);
         let stack = &mut local.unboxed[class];
-        if !has_room(stack, &local.idle[class]) {
-            return None;
-        }
-        let pushed = stack.push_mut(std::mem::take(&mut *buffer));
-        // A needless store of the length would stall the next `get_buffer`.
-        if !pushed.is_empty() {
-            pushed.clear();
-        }
-        if is_oversized(pushed) {
-            stack.pop();
+        let placed = if FIRST && has_room && stack.first.is_none() {
+            stack.first.get_or_insert_with(|| std::mem::take(buffer))
+        } else if !FIRST && has_room && stack.rest.len() < stack.rest.capacity() {
+            stack.rest.push_mut(std::mem::take(buffer))
+        } else {
+            return false;
+        };
+        if is_oversized(placed) {
+            drop_oversized(stack);
             local.stats.drops += 1;
         } else {
             local.stats.returns += 1;
         }
-        Some(())
+        true
     });
-    if kept.flatten().is_none() {
-        return_slow(ManuallyDrop::into_inner(buffer));
-    }
+    done == Some(true)
 }
 
 #[cold]
 fn return_slow(mut buffer: BytesMut) {
-    buffer.clear();
     let class = class_of(&mut buffer);
-    with_local(|local| local.admit(class).map(|class| local.unboxed[class].push(buffer)));
+    with_local(|local| local.admit(class).map(|class| local.unboxed[class].rest.push(buffer)));
+}
+
+#[cold]
+#[inline(never)]
+fn drop_oversized(stack: &mut UnboxedStack) {
+    stack.first.take_if(is_oversized);
+    stack.rest.pop_if(is_oversized);
 }

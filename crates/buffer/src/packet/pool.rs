@@ -21,12 +21,18 @@ const MAX_POOLED_BYTES: usize = 2 * SIZES[2];
 /// fields was written causes a store-forwarding stall, because the move loads two words at a time.
 pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
+/// Idle buffers without boxes. The first has a fixed address, so that the processor need not wait for a length before it stores there.
+pub(crate) struct UnboxedStack {
+    pub(crate) first: Option<BytesMut>,
+    pub(crate) rest: Vec<BytesMut>,
+}
+
 pub(crate) struct ThreadBufferPool {
     /// One stack of idle buffers per size class. A full stack rejects buffers instead of growing. Each stack has zero capacity until
     /// `set_up` has registered [`END`], the destructor that frees the buffers at thread exit.
     pub(crate) idle: [IdleStack; 3],
     /// The stacks of `return_buffer`. The two stacks of a class share its limit, and each serves the other's callers when that is empty.
-    pub(crate) unboxed: [Vec<BytesMut>; 3],
+    pub(crate) unboxed: [UnboxedStack; 3],
     /// Boxes whose buffers `get_buffer` has moved out. `take_buffer` reuses them, so that it need not allocate a new box.
     pub(crate) empty: IdleStack,
     pub(crate) stats: PoolStats,
@@ -35,7 +41,7 @@ pub(crate) struct ThreadBufferPool {
 impl ThreadBufferPool {
     const NEW: Self = Self {
         idle: [const { Vec::new() }; 3],
-        unboxed: [const { Vec::new() }; 3],
+        unboxed: [const { UnboxedStack { first: None, rest: Vec::new() } }; 3],
         empty: Vec::new(),
         stats: PoolStats::ZERO,
     };
@@ -84,11 +90,10 @@ pub(crate) fn recycle(mut boxed: Box<BytesMut>) {
     boxed.clear();
     let class = class_of(&mut boxed);
     let mut boxed = Some(boxed);
-    with_local(|ThreadBufferPool { idle, unboxed, stats, .. }| {
-        let class = class?;
-        let stack = idle.get_mut(class).filter(|stack| has_room(stack, &unboxed[class]))?;
-        stack.push(boxed.take()?);
-        stats.returns += 1;
+    with_local(|local| {
+        let class = class.filter(|class| local.has_room(*class))?;
+        local.idle[class].push(boxed.take()?);
+        local.stats.returns += 1;
         Some(())
     });
     if let Some(boxed) = boxed {
@@ -101,13 +106,6 @@ pub(crate) fn recycle(mut boxed: Box<BytesMut>) {
 #[cold]
 fn recycle_slow(boxed: Box<BytesMut>, class: Option<usize>) {
     with_local(|local| local.admit(class).map(|class| local.idle[class].push(boxed)));
-}
-
-/// Whether `stack` can take another buffer without growing, given the `other` stack of its class. An allocation would slow down the hot
-/// path.
-#[inline]
-pub(crate) fn has_room<A, B>(stack: &Vec<A>, other: &[B]) -> bool {
-    stack.len() + other.len() < PER_CLASS && stack.len() < stack.capacity()
 }
 
 /// The smallest size class that holds `size` bytes.
@@ -125,10 +123,17 @@ impl ThreadBufferPool {
         Some(boxed)
     }
 
+    /// Whether `class` can take another buffer. The capacity of its stack is the limit, which is zero until `set_up`.
+    #[inline]
+    pub(crate) fn has_room(&self, class: usize) -> bool {
+        let UnboxedStack { first, rest } = &self.unboxed[class];
+        let idle = &self.idle[class];
+        idle.len() + rest.len() + usize::from(first.is_some()) < idle.capacity()
+    }
+
     /// Counts a returned buffer of `class` as kept or dropped. Returns the class if it is to be kept.
     pub(crate) fn admit(&mut self, class: Option<usize>) -> Option<usize> {
-        let class = class
-            .filter(|class| self.set_up() && has_room(&self.idle[*class], &self.unboxed[*class]));
+        let class = class.filter(|class| self.set_up() && self.has_room(*class));
         *(if class.is_some() { &mut self.stats.returns } else { &mut self.stats.drops }) += 1;
         class
     }
@@ -138,7 +143,9 @@ impl ThreadBufferPool {
         let lives = END.try_with(|_| ()).is_ok();
         if lives && self.empty.capacity() == 0 {
             self.idle.fill_with(|| Vec::with_capacity(PER_CLASS));
-            self.unboxed.fill_with(|| Vec::with_capacity(PER_CLASS));
+            for stack in &mut self.unboxed {
+                stack.rest.reserve_exact(PER_CLASS);
+            }
             self.empty.reserve_exact(PER_CLASS);
         }
         lives
@@ -186,7 +193,8 @@ pub fn take_buffer(size: usize) -> PacketBuffer {
 #[cold]
 fn box_or_allocate(size: usize) -> Box<BytesMut> {
     let idle = with_local(|local| {
-        let buffer = local.unboxed[class_for(size)?].pop()?;
+        let UnboxedStack { first, rest } = &mut local.unboxed[class_for(size)?];
+        let buffer = first.take().or_else(|| rest.pop())?;
         local.stats.hits += 1;
         let mut boxed = local.empty.pop().unwrap_or_default();
         *boxed = buffer;
@@ -200,7 +208,7 @@ pub fn stats() -> PoolStats {
     let counted = with_local(|local| {
         let boxed = local.idle.iter().flatten().map(Box::as_ref);
         let held = boxed
-            .chain(local.unboxed.iter().flatten())
+            .chain(local.unboxed.iter().flat_map(|stack| stack.first.iter().chain(&stack.rest)))
             .map(|buffer| buffer.capacity() as u64)
             .sum();
         PoolStats { bytes_held: held, ..local.stats }

@@ -99,6 +99,20 @@ fn boxed_and_plain_packet_buffers_share_one_pool_and_its_limits() {
 }
 
 #[test]
+fn a_part_of_a_large_buffer_is_freed_however_many_buffers_are_idle() {
+    afresh(|| {
+        for idle in 0..=PER_CLASS {
+            let buffers: Vec<_> = (0..idle).map(|_| get_buffer(256)).collect();
+            buffers.into_iter().for_each(return_buffer);
+            let part = BytesMut::with_capacity(8192).split_off(8192 - 256);
+            return_buffer(part);
+            let stats = packet::stats();
+            assert_eq!((stats.bytes_held, stats.drops), (idle as u64 * 256, idle as u64 + 1));
+        }
+    });
+}
+
+#[test]
 fn a_thread_that_ends_frees_its_packet_buffers_and_keeps_none_from_there_on() {
     struct Late;
     impl Drop for Late {
@@ -430,5 +444,18 @@ fn a_pool_in_huge_pages_keeps_its_first_buffers_and_no_others() {
     drop(pool);
     for (byte, buffer) in (0..).zip(again) {
         assert!(buffer.iter().all(|found| *found == byte), "a buffer outlives its pool");
+    }
+}
+
+#[test]
+fn a_write_of_several_pages_appends_as_much_as_fits() {
+    let pool = LargeBufferPool::new(PoolConfig::default());
+    let source: Vec<u8> = (0..251).cycle().take(70_000).collect();
+    for len in [0, 1, 4096, 4097, 16_384, 65_536, 70_000] {
+        let mut buffer = pool.acquire(len).expect("a buffer");
+        buffer.write_all(b"head").expect("fits");
+        let fitting = len.min(buffer.capacity() - 4);
+        assert_eq!(buffer.write(&source[..len]).expect("written"), fitting);
+        assert_eq!(buffer[..], [b"head", &source[..fitting]].concat());
     }
 }
