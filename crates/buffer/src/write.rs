@@ -9,9 +9,9 @@ use crate::raw::buf_mut::FixedBuffer;
 pub(crate) fn write(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> usize {
     let spare = buffer.spare();
     let written = spare.len().min(bytes.len());
-    // glibc makes long copies with `rep movsb`, which some processors run at half speed on a reused buffer. Above the largest tier, a
-    // single copy is faster.
-    let step = if written <= 64 << 10 { 4096 } else { written };
+    // glibc makes long copies with `rep movsb`, which some processors run at half speed on a reused buffer. A single copy is faster
+    // within the L1 cache, and above the largest tier.
+    let step = if (32 << 10..=64 << 10).contains(&written) { 4096 } else { usize::MAX };
     for (to, from) in spare[..written].chunks_mut(step).zip(bytes[..written].chunks(step)) {
         to.copy_from_slice(from);
     }
