@@ -302,12 +302,13 @@ impl InstallPlan {
                 });
             }
         }
-        // Most of these are for other platforms, which clients find out from the full document.
-        for (name, specifier) in &chosen.optional_dependencies {
+        // Most of these are for other platforms, which clients find out from the full document. They come by the dozen, so a wrong version
+        // would be costly.
+        for (name, specifier) in chosen.optional_dependencies.iter().filter(|_| is_certain) {
             if let Some((package, _)) = registry_dependency(name, specifier)
                 && let Some(document) = InstallItem::document(package, ACCEPT_FULL)
             {
-                self.add(Guess { is_certain, ..Guess::of(document) });
+                self.add(Guess::of(document));
             }
         }
     }

@@ -18,8 +18,9 @@ const PLAN_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The clients behind one address may never pause.
 const MAX_PLAN_AGE: Duration = Duration::from_mins(5);
 const MAX_ITEMS: usize = 8192;
-/// Maximum number of running guesses. They leave clients at least half of the new requests to an origin and of the memory for storing.
-const MAX_RUNNING: usize = 64;
+/// Maximum number of running guesses. They leave clients three quarters of the new requests to an origin and of the memory for storing.
+/// More of them make an install slower on two cores.
+const MAX_RUNNING: usize = 32;
 /// No guess starts while this many bytes were fetched ahead, and are neither asked for nor paid off.
 const MAX_DEBT_BYTES: u64 = 16 << 20;
 /// So many bytes that clients need from the service pay off one that was fetched in vain.

@@ -7,8 +7,8 @@ use tokio::task::coop;
 
 use super::error::OriginError;
 
-/// What one step costs of a task's budget of 128. So the thread's other clients get their turn after about 256 KiB of text.
-const BUDGET_PER_STEP: usize = 16;
+/// What one step costs of a task's budget of 128. So the thread's other clients get their turn after about 64 KiB of text.
+const BUDGET_PER_STEP: usize = 64;
 
 /// Drives a [`DocumentFilter`] with the chunks of a body.
 #[derive(Debug)]

@@ -29,7 +29,7 @@ pub(super) const MAX_STARTING_REQUESTS: usize = if cfg!(test) { 8 } else { 256 }
 /// Maximum time for which a request counts towards [`MAX_STARTING_REQUESTS`], so that long polls and uploads do not block other requests.
 const START_PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of idle connections per server. One install uses about this many in bursts, and a new one costs two round trips.
-const MAX_IDLE: usize = 128;
+const MAX_IDLE: usize = 96;
 /// How long a connection is kept without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum age at which a connection is reused. Without it, a busy connection would never pick up a DNS change.
