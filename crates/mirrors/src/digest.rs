@@ -91,7 +91,9 @@ impl Digest {
             Algorithm::GitSha1 => {
                 HasherState::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
             }
-            Algorithm::Blake2b256 => HasherState::Blake2b256(blake2::Blake2b256::new()),
+            Algorithm::Blake2b256 => {
+                HasherState::Blake2b256(blake2b_simd::Params::new().hash_length(32).to_state())
+            }
         };
         Some(Hasher { expected: self.clone(), state, hashed_bytes: 0 })
     }
@@ -126,7 +128,7 @@ pub struct Hasher {
 enum HasherState {
     Sha2(Sha2),
     Sha1(sha1::Sha1),
-    Blake2b256(blake2::Blake2b256),
+    Blake2b256(blake2b_simd::State),
 }
 
 /// A running SHA-2 hash. It uses `ring`, which is much faster than the `sha2` crate on processors without SHA instructions.
@@ -146,7 +148,7 @@ impl Hasher {
         match &mut self.state {
             HasherState::Sha2(Sha2(state)) => state.update(bytes),
             HasherState::Sha1(state) => state.update(bytes),
-            HasherState::Blake2b256(state) => state.update(bytes),
+            HasherState::Blake2b256(state) => _ = state.update(bytes),
         }
     }
 
@@ -170,7 +172,7 @@ impl Hasher {
         let bytes = match self.state.clone() {
             HasherState::Sha2(Sha2(state)) => state.finish().as_ref().into(),
             HasherState::Sha1(state) => state.finalize()[..].into(),
-            HasherState::Blake2b256(state) => state.finalize()[..].into(),
+            HasherState::Blake2b256(state) => state.finalize().as_bytes().into(),
         };
         Digest { algorithm: self.expected.algorithm, bytes }
     }

@@ -224,7 +224,7 @@ impl Kind {
                 Release { path: self.at_node(&file_path), mention, entry, items }
             }
             Self::PyPi => {
-                let hash = HEXLOWER.encode(&blake2::Blake2b256::digest(body));
+                let hash = blake2b_simd::Params::new().hash_length(32).hash(body).to_hex();
                 let url = format!(
                     "{files}/packages/{}/{}/{}/{wheel}",
                     &hash[..2],
