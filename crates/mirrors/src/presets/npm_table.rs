@@ -119,10 +119,10 @@ fn scan_document() -> RowScanner {
                 only_version["dist"][name] = serde_json::from_slice(value).unwrap_or_default();
             }
             JsonPiece::Close { name: "dist" } => {
-                add_version("", only_version.take().to_string().as_bytes(), table)
+                add_version("", only_version.take().to_string().as_bytes(), table);
             }
             JsonPiece::Item { name, value: value @ [b'{', ..], .. } => {
-                add_version(name.unwrap_or_default(), value, table)
+                add_version(name.unwrap_or_default(), value, table);
             }
             _ => {}
         });

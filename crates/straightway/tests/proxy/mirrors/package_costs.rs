@@ -66,7 +66,7 @@ fn a_private_package_costs_each_login_its_file_and_its_digest_once_in_a_ttl() {
     let mut mirror = Mirror::with(&service, LONG_TTL);
     let cost = |mirror: &Mirror, user| {
         cost_of(&service, Some(user), || {
-            drop(mirror.check(&service.path(0), &[&login(user)], b"file"))
+            drop(mirror.check(&service.path(0), &[&login(user)], b"file"));
         })
     };
     assert_eq!([cost(&mirror, ANN), cost(&mirror, ANN)], [2, 0]);
