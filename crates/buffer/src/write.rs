@@ -1,21 +1,13 @@
 //! `io::Write` for the buffers of a fixed capacity.
 use std::io;
 
-use crate::copy::{Reason, count_copied};
+use crate::copy::{Reason, copy_counted};
 use crate::error::BufferError;
 use crate::raw::buf_mut::FixedBuffer;
 
 /// Appends as much as fits, and returns the number of bytes.
 pub(crate) fn write(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> usize {
-    let spare = buffer.spare();
-    let written = spare.len().min(bytes.len());
-    // glibc makes long copies with `rep movsb`, which some processors run at half speed on a reused buffer. A single copy is faster
-    // within the L1 cache, and above the largest tier.
-    let step = if (32 << 10..=64 << 10).contains(&written) { 4096 } else { usize::MAX };
-    for (to, from) in spare[..written].chunks_mut(step).zip(bytes[..written].chunks(step)) {
-        to.copy_from_slice(from);
-    }
-    count_copied(written, Reason::Cursor);
+    let written = copy_counted(buffer.spare(), bytes, Reason::Cursor);
     buffer.mark_filled(written);
     written
 }
