@@ -130,19 +130,6 @@ impl InstallItem {
         }
     }
 
-    /// The package's name.
-    pub fn package(&self) -> &str {
-        &self.package
-    }
-
-    /// The version of a tarball. `None` for a document.
-    pub fn version(&self) -> Option<&str> {
-        match &self.part {
-            Part::Document { .. } => None,
-            Part::Tarball { version } => Some(version),
-        }
-    }
-
     fn document(package: &str, accept: &'static str) -> Option<Self> {
         Self::new(package, Part::Document { accept })
     }
@@ -206,13 +193,17 @@ impl InstallPlan {
     }
 
     /// Notes that the client got a document which is stored, and for which the service was asked. It is expected to choose
-    /// `last_pulled`, the version that a client has taken last, or else `latest`.
-    pub fn note_resolved(&mut self, document: &InstallItem, last_pulled: Option<String>) {
+    /// `latest`.
+    pub fn note_resolved(&mut self, document: &InstallItem) {
         let Some((accept, state)) = document.accept().zip(self.state(document)) else { return };
         if !state.is_guessed {
-            let is_certain = last_pulled.is_some();
-            let wanted = last_pulled.or_else(|| Some("latest".to_owned()));
-            self.add(Guess { wanted, is_certain, is_stored: true, ..Guess::of(document.clone()) });
+            let wanted = Some("latest".to_owned());
+            self.add(Guess {
+                wanted,
+                is_certain: false,
+                is_stored: true,
+                ..Guess::of(document.clone())
+            });
         }
         self.resolved.insert(self.hasher.hash_one(&document.package), accept);
     }

@@ -41,7 +41,7 @@ fn after_root(dependencies: &Value) -> (InstallPlan, Vec<Guess>) {
     let mut plan = InstallPlan::default();
     audit(&mut plan, 8, &json!({}));
     download(&mut plan, 8);
-    plan.note_resolved(&item("app"), None);
+    plan.note_resolved(&item("app"));
     plan.note_request(&item("app/-/app-1.0.0.tgz"));
     let optional: Map<_, _> = (0..8).map(|number| (format!("o{number}"), json!("1"))).collect();
     for name in optional.keys() {
@@ -127,15 +127,6 @@ fn a_range_leads_to_the_version_that_npm_chooses() {
         follow(&mut plan, &guess, &document);
         assert_eq!(paths(&mut plan), [format!("a/-/a-{expected}.tgz")], "{specifier}");
     }
-}
-
-#[test]
-fn a_client_is_expected_to_choose_the_version_that_was_pulled_last() {
-    let mut plan = InstallPlan::default();
-    plan.note_resolved(&item("a"), Some("1".to_owned()));
-    let [guess] = guesses(&mut plan).try_into().unwrap();
-    let document = br#"{"versions":{"1":{"dist":{"tarball":"/a-1.tgz"}}}}"#;
-    assert!(guess.choose(&read_table(guess.format().unwrap(), document, 5)).is_some());
 }
 
 proptest! {

@@ -34,8 +34,6 @@ pub(super) struct Installs {
     by_client: BoundedTable<Arc<Install>, MAX_INSTALLS>,
     /// By route and item, the bytes that were fetched ahead and that no client has asked for yet.
     unclaimed: BoundedTable<u64, MAX_ITEMS>,
-    /// By route and package, the version that a client has asked for last.
-    last_pulled: BoundedTable<String, MAX_ITEMS>,
     permits: Arc<Semaphore>,
     debt: Mutex<Debt>,
 }
@@ -60,7 +58,6 @@ impl Default for Installs {
         Self {
             by_client: BoundedTable::default(),
             unclaimed: BoundedTable::default(),
-            last_pulled: BoundedTable::default(),
             permits: Arc::new(Semaphore::new(MAX_RUNNING)),
             debt: Mutex::default(),
         }
@@ -100,16 +97,9 @@ impl Installs {
 
     /// Counts a client's request. Returns whether it is the first for an item that was fetched ahead.
     pub(super) fn claim(&self, request: &ProxyRequest, item: &InstallItem) -> bool {
-        if let Some(version) = item.version() {
-            self.last_pulled.insert((request.route.name(), item.package()), version.to_owned());
-        }
         let Some(bytes) = self.unclaimed.remove((request.route.name(), item)) else { return false };
         self.debt.lock().pay_off(bytes + bytes / NEEDED_PER_WASTED);
         true
-    }
-
-    pub(super) fn last_pulled(&self, request: &ProxyRequest, item: &InstallItem) -> Option<String> {
-        Some(self.last_pulled.get((request.route.name(), item.package()))?.0)
     }
 
     /// Counts a download that a client has asked for.

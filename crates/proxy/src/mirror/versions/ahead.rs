@@ -90,8 +90,7 @@ impl MirrorService {
             || response.result.served.waits_for_origin() && !is_hit_of_owner(&response);
         // A centre's page may list imported versions, whose dependencies its service must not learn. The centre follows its own pages.
         if is_from_service && is_reusable(&response) && !client_request.route.has_centre() {
-            let last_pulled = self.installs.last_pulled(client_request, &item);
-            ahead.install.plan.lock().note_resolved(&item, last_pulled);
+            ahead.install.plan.lock().note_resolved(&item);
             ahead.start_guesses();
         }
         Ok(response)
