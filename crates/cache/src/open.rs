@@ -94,6 +94,9 @@ pub(crate) fn open(
     {
         grow(&mut file, &mut superblock, size, &builder, &buffers)?;
     }
+    if !was_formatted && let Err(error) = file.fill_holes(&builder.path) {
+        tracing::warn!(path = %builder.path.display(), %error, "the cache file has holes that cannot be preallocated, so writes fail once its file system is full; free some space, and restart");
+    }
     let rewrite_safety = probe(&mut file, &buffers, superblock.layout.probe_offset, is_portable);
     if !is_portable && rewrite_safety.is_coherent {
         file.map().map_err(map_io_error(&builder, "mapping the cache file"))?;

@@ -70,6 +70,8 @@ pub(crate) trait Device: Send + Sync + 'static {
 
 /// How long opening waits for a file that another process has locked.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The space that [`CacheFile::fill_holes`] leaves to other files, which the caller may need in order to start.
+const FREE_BYTES_AFTER_FILLING: u64 = 8 << 20;
 
 /// The options for opening the cache file.
 #[derive(Debug, Clone, Copy)]
@@ -214,6 +216,20 @@ impl CacheFile {
         }
         self.size = self.size.max(size);
         Ok(())
+    }
+
+    /// Allocates the holes that a backup tool has left in the file, so that no write fails once the file system is full.
+    pub(crate) fn fill_holes(&self, path: &Path) -> io::Result<()> {
+        let metadata = self.metadata()?;
+        let hole_bytes = metadata.len() - file::allocated_bytes(&metadata);
+        if !metadata.is_file() || hole_bytes == 0 {
+            return Ok(());
+        }
+        // A failed attempt would keep the blocks that it has got, and so fill the file system.
+        if file::free_bytes(path)? < hole_bytes + FREE_BYTES_AFTER_FILLING {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        file::allocate_holes(&self.buffered, metadata.len())
     }
 
     /// Returns the metadata of the open file, even if the file has since been moved or deleted.

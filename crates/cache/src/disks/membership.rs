@@ -1,6 +1,5 @@
 //! Opens a set of disks, adds one, and closes them.
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::timeout;
 
 use super::found::FoundDisk;
+use super::opening::{FailedDisks, OpenedDisks, is_disk_failure, open_all};
 use super::policy::DiskPolicy;
 use super::purges::PendingPurges;
 use super::returning::{JoinContext, read_keeps};
@@ -17,15 +17,11 @@ use super::set::{DiskRankFn, DiskSlot, Disks, MAX_DISKS, run_concurrently};
 use super::verdict::{RosterEvidence, damaged_roster_error, is_restored, missing_disks_error};
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
-use crate::frames::pools::MemoryPools;
 
 /// The timeout for writing the roster (the list of member disks) to one disk.
 const ROSTER_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for optional steps: writing the extra copy of the disk list, and closing a failed disk.
 const OPTIONAL_STEP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The disks that cannot be used, with their errors.
-type FailedDisks = Vec<(PathBuf, CacheError)>;
 
 impl Disks {
     /// Opens several disks as one cache, with the default [`DiskPolicy`]. See [`Self::open_with`] for the parameters and the result.
@@ -70,8 +66,9 @@ impl Disks {
         if needs_successor && !paths.iter().any(|path| path.exists()) {
             return Err(missing_disks_error(&roster_path));
         }
-        let (found_disks, mut faults) = open_all(builders, &purges, policy).await?;
-        let mut merged_roster = Roster::default();
+        let OpenedDisks { found_disks, mut faults, unmounted_disks, folders } =
+            open_all(builders, &purges, policy).await?;
+        let mut merged_roster = Roster { folders, ..Roster::default() };
         for roster in found_disks.iter().filter_map(|disk| disk.roster.as_ref()) {
             merged_roster.merge(roster);
         }
@@ -126,6 +123,9 @@ impl Disks {
         for (path, error) in faults {
             disks.report_absent(path, &format_with_source(&error));
         }
+        for builder in unmounted_disks {
+            disks.report_unmounted(builder);
+        }
         if !is_single_disk {
             disks.raise_stamp(&mut *disks.0.roster.lock().await).await;
         } else if file_roster.kept_until_ms.max(disks.kept_until_ms()) > 0 {
@@ -145,24 +145,38 @@ impl Disks {
         if self.active_slots().any(|slot| slot.path() == path) {
             return Ok(());
         }
+        let may_keep = self.0.policy.expects_keeps || self.protected_bytes() > 0;
+        let was_unmounted = self.0.unmounted_disks.lock().iter().any(|disk| disk.path == path);
+        if may_keep && (was_unmounted || !path.exists()) && roster.folders.has_changed(&path) {
+            self.report_unmounted(builder);
+            return Ok(());
+        }
         let was_absent = self.0.absent_disks.lock().iter().any(|(absent, _)| *absent == path);
-        match self.admit(builder, &mut roster).await {
-            Ok(()) => self.raise_stamp(&mut roster).await,
+        match self.put_into_service(builder, &mut roster).await {
             Err(error) if was_absent => {
                 tracing::warn!(path = %path.display(), why = format_with_source(&error), "a disk is still not usable");
-                return Ok(());
+                Ok(())
             }
-            Err(error) => return Err(error),
+            result => result,
         }
-        self.retain_absent(|absent| absent != path);
-        self.apply_memory_setting();
-        tracing::info!(path = %path.display(), "a further disk is in use");
-        Ok(())
+    }
+
+    /// Takes the folders that look like empty mount points for new disks, and creates their cache files. Returns the paths of these.
+    pub async fn accept_new_disks(&self) -> Result<Vec<PathBuf>, CacheError> {
+        let mut roster = self.0.roster.lock().await;
+        let builders = self.0.unmounted_disks.lock().clone();
+        let mut paths = Vec::new();
+        for builder in builders {
+            paths.push(builder.path.clone());
+            self.put_into_service(builder, &mut roster).await?;
+        }
+        Ok(paths)
     }
 
     /// Removes from the list of unavailable disks every path for which `is_wanted` returns `false`.
     pub fn retain_absent(&self, is_wanted: impl Fn(&Path) -> bool) {
         self.0.absent_disks.lock().retain(|(path, _)| is_wanted(path));
+        self.0.unmounted_disks.lock().retain(|builder| is_wanted(&builder.path));
     }
 
     /// Closes all disks. Errors from disks that were already taken out of service are ignored.
@@ -195,6 +209,28 @@ impl Disks {
     pub(super) fn report_absent(&self, path: PathBuf, why: &str) {
         tracing::error!(path = %path.display(), why, "the node goes on without a disk; its kept files are back when it returns, and its other objects are lost");
         self.0.absent_disks.lock().push((path, why.to_owned()));
+    }
+
+    fn report_unmounted(&self, builder: CacheBuilder) {
+        let why = "its folder looks like an empty mount point; mount the disk and restart, or run straightway confirm if it is a new one";
+        self.retain_absent(|absent| absent != builder.path);
+        self.report_absent(builder.path.clone(), why);
+        self.0.unmounted_disks.lock().push(builder);
+    }
+
+    async fn put_into_service(
+        &self,
+        builder: CacheBuilder,
+        roster: &mut Roster,
+    ) -> Result<(), CacheError> {
+        let path = builder.path.clone();
+        self.admit(builder, roster).await?;
+        roster.folders.record(&path);
+        self.raise_stamp(roster).await;
+        self.retain_absent(|absent| absent != path);
+        self.apply_memory_setting();
+        tracing::info!(path = %path.display(), "a further disk is in use");
+        Ok(())
     }
 
     async fn write_roster_to_disks(&self, mask: u64, roster: &Roster) -> Result<(), CacheError> {
@@ -310,41 +346,6 @@ fn check_count(count: usize) -> Result<(), CacheError> {
     Err(CacheError::Geometry { what: "the number of disks", value: count as u64, reason })
 }
 
-async fn open_all(
-    builders: Vec<CacheBuilder>,
-    purges: &Arc<PendingPurges>,
-    policy: DiskPolicy,
-) -> Result<(Vec<FoundDisk>, FailedDisks), CacheError> {
-    let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
-    // Open the disks one at a time if any is sized as a percentage. Files opened concurrently on one file system would all count the same
-    // free space.
-    let opens_sequentially = builders.iter().any(|builder| builder.size_percent.is_some());
-    let memory_pools = MemoryPools::new()?;
-    let work: Vec<_> = builders
-        .into_iter()
-        .map(|builder| CacheBuilder { memory_pools: Some(memory_pools.clone()), ..builder })
-        .map(|builder| FoundDisk::open(builder, purges, policy, paths.len() > 1))
-        .collect();
-    let mut results = Vec::new();
-    if opens_sequentially {
-        for future in work {
-            results.push(future.await);
-        }
-    } else {
-        results = join_all(work).await;
-    }
-    let mut found_disks = Vec::new();
-    let mut faults = FailedDisks::new();
-    for (path, result) in paths.iter().zip(results) {
-        match result {
-            Ok(disk) => found_disks.push(disk),
-            Err(error) if is_disk_failure(path, &error) => faults.push((path.clone(), error)),
-            Err(error) => return Err(error),
-        }
-    }
-    Ok((found_disks, faults))
-}
-
 /// Returns the [`Disks::secret`] recorded on `disk`, or new random bytes if `disk` is `None`.
 fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
     let mut secret = [0; 16];
@@ -353,23 +354,6 @@ fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
             Ok(disk.roster.as_ref().map_or(disk.slot.cache.secret(), |roster| roster.secret))
         }
         None => getrandom::fill(&mut secret).map(|()| secret).map_err(|_| CacheError::Closed),
-    }
-}
-
-/// Whether `error` means that the disk itself has failed, so that startup may continue without it. Other errors abort startup, because
-/// skipping a healthy disk would lose its objects.
-fn is_disk_failure(path: &Path, error: &CacheError) -> bool {
-    match error {
-        CacheError::Io { source, .. } => {
-            use io::ErrorKind::{OutOfMemory, PermissionDenied, WouldBlock};
-            // Missing permissions and exhausted resources are problems of this process, not of the disk.
-            !matches!(source.kind(), PermissionDenied | WouldBlock | OutOfMemory)
-                && !crate::sys::file::is_out_of_descriptors(source)
-        }
-        CacheError::Damaged { .. } => true,
-        // Lack of space for a new file suggests that its disk is not mounted, so the path leads to a smaller file system.
-        CacheError::DiskFull { .. } => !path.exists(),
-        _ => false,
     }
 }
 

@@ -13,10 +13,12 @@
 mod all_keys;
 mod charges;
 mod failure;
+mod folders;
 mod found;
 mod keeps;
 mod membership;
 mod one_key;
+mod opening;
 mod policy;
 mod purges;
 mod returning;

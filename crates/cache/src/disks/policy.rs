@@ -27,6 +27,8 @@ pub struct DiskPolicy {
     /// Whether the [`Keep`] records, which protect objects from eviction, are also stored outside the cache. If so, the cache may start
     /// even if every disk that stored them is missing.
     pub has_other_record: bool,
+    /// Whether objects are likely to be kept later. If so, or if some are kept already, no cache file is created under an empty mount point.
+    pub expects_keeps: bool,
     /// The names of two keeps with a rising sequence number, which reveals a restored disk. The caller writes a number to the second keep
     /// only after it has written it to the first one.
     pub sequence_keeps: fn() -> [String; 2],
@@ -43,6 +45,7 @@ impl Default for DiskPolicy {
             spared_if_restored: |_, _| Arc::new(|_, _| true),
             is_stopgap: |_| false,
             has_other_record: false,
+            expects_keeps: false,
             sequence_keeps: Default::default,
             sequence_of: |_| None,
             open: |builder| Box::pin(builder.open()),

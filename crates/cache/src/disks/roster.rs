@@ -5,6 +5,7 @@
 use std::io::{self, IoSliceMut, Write as _};
 use std::path::Path;
 
+use super::folders::DiskFolders;
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::format::superblock::Superblock;
@@ -13,7 +14,7 @@ use crate::open::write_superblock;
 
 /// Maximum number of former member disks that are remembered. A forgotten disk is treated as part of another cache, so its stale objects
 /// are still not served.
-const MAX_DEPARTED: usize = 400;
+const MAX_DEPARTED: usize = 350;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Roster {
@@ -30,6 +31,8 @@ pub(super) struct Roster {
     pub(super) kept_until_ms: u64,
     /// Rises at each start and stop, which tells a disk from its backup.
     pub(super) stamp: DiskProgress,
+    /// The folders of the disks in use, and of those that are away. The external copy leaves them out.
+    pub(super) folders: DiskFolders,
 }
 
 /// One disk's copy of a rising number that is written to all disks in two rounds. A crash leaves no disk's `reached` below another one's
@@ -55,7 +58,14 @@ impl Roster {
         let mut departed = self.departed.clone();
         add_new(&mut departed, self.members.iter().filter(|id| !members.contains(id)));
         departed.drain(..departed.len().saturating_sub(MAX_DEPARTED));
-        Self { secret: self.secret, members, departed, stamp: self.stamp, ..Self::default() }
+        Self {
+            secret: self.secret,
+            members,
+            departed,
+            stamp: self.stamp,
+            folders: self.folders.clone(),
+            ..Self::default()
+        }
     }
 
     /// Whether a disk is a member, or has been one.
@@ -108,7 +118,9 @@ impl Roster {
             std::fs::create_dir(folder)?;
         }
         let mut file = std::fs::File::create(&temp_path)?;
-        file.write_all(&Self { secret: self.checksum(), ..self.clone() }.encode())?;
+        let copy =
+            Self { secret: self.checksum(), folders: DiskFolders::default(), ..self.clone() };
+        file.write_all(&copy.encode())?;
         file.sync_all()?;
         std::fs::rename(&temp_path, &path)?;
         path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
@@ -142,6 +154,7 @@ impl Roster {
             let DiskProgress { reached, confirmed } = self.stamp;
             // The third number checks the others, because the file's checksum leaves them out.
             bytes.extend([reached, confirmed, reached ^ confirmed].map(u64::to_le_bytes).concat());
+            self.folders.encode(&mut bytes);
         }
         bytes
     }
@@ -169,6 +182,7 @@ impl Roster {
             disk_id: (disk_id != 0).then_some(disk_id),
             kept_until_ms,
             stamp: DiskProgress { reached, confirmed },
+            folders: DiskFolders::decode(&mut reader)?,
         })
     }
 }

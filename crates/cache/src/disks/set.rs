@@ -11,6 +11,7 @@ use super::purges::PendingPurges;
 use super::roster::Roster;
 use crate::cache::RawDiskCache;
 use crate::check::presence::Presence;
+use crate::config::CacheBuilder;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::read::Object;
@@ -55,6 +56,8 @@ pub(super) struct DiskSetState {
     pub(super) roster_path: Option<PathBuf>,
     /// The path and error message of each disk that could not be opened or was taken out of service.
     pub(super) absent_disks: Mutex<Vec<(PathBuf, String)>>,
+    /// The absent disks whose folder looks like an empty mount point.
+    pub(super) unmounted_disks: Mutex<Vec<CacheBuilder>>,
     /// The size of the in-memory body cache that all disks share, in bytes. `None`: the default.
     pub(super) memory_setting: Mutex<Option<u64>>,
 }
@@ -206,6 +209,7 @@ impl Disks {
             keeps_lock: tokio::sync::Mutex::default(),
             roster_path,
             absent_disks: Mutex::default(),
+            unmounted_disks: Mutex::default(),
             memory_setting: Mutex::new(Some(0)),
         }));
         disks.watch_active();

@@ -5,8 +5,9 @@
 //! a *roster*: a membership list with the IDs of the disks in use (*members*) and of those that the node has run without (*departed*). A
 //! file outside the cache holds another copy, which names the disks of the previous run even if all of them are missing.
 use std::cmp::Reverse;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::folders::DiskFolders;
 use super::found::FoundDisk;
 use super::returning::read_keeps;
 use super::roster::Roster;
@@ -131,6 +132,38 @@ impl RosterEvidence<'_> {
         }
         Ok(keeps)
     }
+}
+
+/// Returns the newest roster, preferring those of disks with keeps.
+pub(super) fn best_roster(found_disks: &[FoundDisk]) -> Roster {
+    let rank = |disk: &&FoundDisk| {
+        (disk.roster.is_some(), disk.has_keeps(), disk.has_objects(), disk.stamp().reached)
+    };
+    found_disks.iter().max_by_key(rank).and_then(|disk| disk.roster.clone()).unwrap_or_default()
+}
+
+/// Whether `disk` is an empty file that a start without any known disk has left under a mount point.
+pub(super) fn is_under_mount_point(disk: &FoundDisk, roster: &Roster) -> bool {
+    disk.roster.is_some()
+        && !roster.has_or_had_member(disk.slot.id)
+        && !disk.has_objects()
+        && !disk.has_keeps()
+        && roster.folders.has_changed(&disk.builder.path)
+}
+
+/// Returns the folders in which the cache files at `paths` are expected.
+pub(super) fn known_folders(
+    roster: &Roster,
+    found_disks: &[FoundDisk],
+    paths: &[PathBuf],
+) -> DiskFolders {
+    let is_found = |id: &u64| found_disks.iter().any(|disk| disk.slot.id == *id);
+    if roster.folders.is_empty() && !roster.members.iter().all(is_found) {
+        return DiskFolders::suspecting_empty(paths);
+    }
+    let mut folders = roster.folders.clone();
+    folders.retain(paths);
+    folders
 }
 
 /// Whether another disk proves that `disk` has been put back to an earlier state, as from a backup.

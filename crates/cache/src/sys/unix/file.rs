@@ -104,6 +104,16 @@ pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     file.set_len(size)
 }
 
+/// Allocates the holes in a file of `len` bytes. Does nothing on macOS, which only allocates beyond the end of a file.
+pub(crate) fn allocate_holes(file: &File, len: u64) -> io::Result<()> {
+    if cfg!(target_os = "macos") { Ok(()) } else { allocate(file, 0, len) }
+}
+
+/// A number that tells a mounted file system from its mount point. It is the inode, because device numbers may change with each boot.
+pub(crate) fn folder_number(folder: &Metadata) -> u64 {
+    folder.ino()
+}
+
 /// The file's allocated size in bytes, which excludes holes.
 pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
     // `blocks` counts 512-byte units on every file system.

@@ -124,6 +124,15 @@ pub(crate) fn allocate(file: &File, _from: u64, size: u64) -> io::Result<()> {
     file.set_len(size)
 }
 
+pub(crate) fn allocate_holes(file: &File, len: u64) -> io::Result<()> {
+    allocate(file, 0, len)
+}
+
+/// A number that tells a mounted volume from its mount point.
+pub(crate) fn folder_number(folder: &Metadata) -> u64 {
+    std::os::windows::fs::MetadataExt::creation_time(folder)
+}
+
 pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
     file.len()
 }
