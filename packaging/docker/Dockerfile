@@ -18,6 +18,7 @@ USER 10001
 WORKDIR /var/lib/straightway
 VOLUME /var/lib/straightway
 ENV STRAIGHTWAY_LISTEN=0.0.0.0:8080
+ENV STATE_DIRECTORY=/var/lib/straightway
 EXPOSE 8080
 HEALTHCHECK --start-period=60s CMD straightway stat --quiet
 ENTRYPOINT ["straightway"]

@@ -24,7 +24,9 @@ mod units;
 pub mod warm;
 
 pub use error::KeepError;
-pub use ledger::{DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, disk_policy};
+pub use ledger::{
+    DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, UnexpectedLedger, disk_policy,
+};
 pub use service::{Artifacts, LocalMember};
 pub use storage::KeepStorage;
 pub use units::human_bytes;

@@ -57,6 +57,11 @@ impl<K: Ord + Clone, V: Ord> PairIndex<K, V> {
         self.0.range((key.clone(), None)..).filter_map(|(key, value)| Some((key, value.as_ref()?)))
     }
 
+    /// Iterates in order over the key of each pair.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.0.iter().map(|(key, _)| key)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }

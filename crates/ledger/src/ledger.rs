@@ -263,6 +263,16 @@ impl Ledger {
         versions.filter(|id| id.repository().is_some_and(|name| !self.is_own_name(name)))
     }
 
+    /// The names of the repositories, at any mirror, that have a version that was imported from a folder.
+    pub fn own_names(&self) -> BTreeSet<Text> {
+        self.catalog
+            .indexes()
+            .own_versions
+            .keys()
+            .map(|repository| repository.name.clone())
+            .collect()
+    }
+
     /// Whether any repository has a version that was imported from a folder.
     pub fn has_own_names(&self) -> bool {
         self.catalog.indexes().own_versions.len() > 0

@@ -138,6 +138,7 @@ impl Storage {
             .map(|disk| opener.builder(disk, storage_settings))
             .collect();
         let mut policy = disk_policy();
+        policy.expects_keeps = live.routing.routes.iter().any(|route| route.mirror.is_some());
         policy.is_stopgap = ResponseStore::is_withdrawal;
         // `has_other_record` lets a single-disk member start without its records of kept files. That is safe because the cluster also
         // stores them, and the member detects a replaced disk.

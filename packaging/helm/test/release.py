@@ -224,6 +224,7 @@ class Pod:
             # The directory and STRAIGHTWAY_LISTEN are those of the Dockerfile.
             "directory": container.get("workingDir", "/var/lib/straightway"),
             "env": {"PATH": "/opt:/usr/bin:/bin", "STRAIGHTWAY_LISTEN": "0.0.0.0:8080"}
+            | {"STATE_DIRECTORY": "/var/lib/straightway"}
             # The only variable without a value is the pod's name.
             | {variable["name"]: variable.get("value", self.name) for variable in container["env"]},
             "etc": {

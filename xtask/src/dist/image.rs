@@ -66,6 +66,7 @@ fn container_settings() -> Value {
         "Env": [
             "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "STRAIGHTWAY_LISTEN=0.0.0.0:8080",
+    "STATE_DIRECTORY=/var/lib/straightway",
         ],
         "ExposedPorts": { "8080/tcp": {} },
         "Healthcheck": { "Test": ["CMD-SHELL", "straightway stat --quiet"], "StartPeriod": 60_000_000_000_u64 },

@@ -12,10 +12,12 @@
 //! | `prune/` | `prune` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
+//! | `confirm.rs` | `confirm` |
 //! | `card.rs` | the licence and the task of a model, for the dashboard |
 //! | `names.rs` | the names that commands take |
 mod card;
 mod chores;
+mod confirm;
 mod export;
 mod import;
 mod keep;
@@ -30,6 +32,7 @@ mod verify;
 mod verify_report;
 
 pub use card::ModelCard;
+pub use confirm::Confirmation;
 pub use export::{ExportRequest, PreparedExport};
 pub use import::ImportRequest;
 pub use kept_names::KeptNames;

@@ -27,7 +27,7 @@ use super::versions::KeptVersions;
 use super::views::{HeldItem, items_kept_as, summaries, summary};
 use crate::cluster::{ClusterLink, KeeperChoice, LedgerSyncState};
 use crate::error::KeepError;
-use crate::ledger::{ItemSelection, Requester, SiteLedger};
+use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
 
 /// Estimated ledger growth in bytes for one command, excluding the entries for its files.
@@ -193,6 +193,9 @@ impl Keeps {
                         Action::Commit(None, Command::Release(selectors)),
                     )
                     .await?;
+                if name == DAMAGED_LEDGER {
+                    self.ledger.confirm().await;
+                }
             }
             Ok(KeepList { keeps })
         })

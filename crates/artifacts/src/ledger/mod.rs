@@ -13,6 +13,8 @@
 //! | `protection.rs`, `discards.rs`, `by_name.rs` | the keys that the cache must not evict, and those that it must drop |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
 //! | `watermark.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
+//! | `expected.rs`, `note.rs`, `noting.rs` | the note apart from the caches, by which a start notices a missing or older ledger |
+//! | `requester.rs` | who has asked for a change |
 //! | `files.rs` | what commands and the migration both make of a path |
 //! | `mirrors.rs` | which mirror of the ledger a route is |
 //! | `history.rs` | the notes for the history, and its lines in the log |
@@ -25,6 +27,7 @@ mod catch_up;
 mod copy;
 mod discards;
 mod entry;
+mod expected;
 mod files;
 mod follower;
 mod found;
@@ -32,7 +35,10 @@ mod history;
 mod ids;
 mod legacy;
 mod mirrors;
+mod note;
+mod noting;
 mod protection;
+mod requester;
 mod selection;
 mod service;
 mod spared;
@@ -41,12 +47,14 @@ mod watermark;
 
 pub(crate) use allowance::time_allowance;
 pub(crate) use discards::{cache_purges, ledger_purge};
+pub use expected::UnexpectedLedger;
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
 pub(crate) use history::{may_concern_mirror, purge_note};
 pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_keys, mirror_of};
+pub use requester::Requester;
 pub(crate) use selection::ItemSelection;
+pub use service::SiteLedger;
 pub(crate) use service::run_detached;
-pub use service::{Requester, SiteLedger};
 pub use spared::disk_policy;
 pub use watermark::MemberFolder;

@@ -1,5 +1,4 @@
 //! [`SiteLedger`]: the ledger of a node or its cluster, as commands change it.
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::by_name::UnnamedBlobs;
 use super::catch_up::{self, MemberLedger, PeerLedgerStatus};
 use super::copy::{LedgerCopy, json_line, log_write_failure};
+use super::expected::ExpectedLedgers;
 use super::follower::LogFollower;
 use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
@@ -60,6 +60,7 @@ pub struct SiteLedger {
     pub(crate) responses: ResponseStore,
     pub(crate) revision: ChangeCounter,
     pub(crate) unnamed_blobs: Arc<UnnamedBlobs>,
+    pub(super) expected: ExpectedLedgers,
     disks: Disks,
     /// Applies Raft log entries to the ledger. `None` on a standalone node.
     follower: Option<LogFollower>,
@@ -72,27 +73,6 @@ pub struct SiteLedger {
     pub(crate) has_prior_keeps: bool,
     /// The node's main runtime. Blocking work is spawned here, because the network threads have no blocking pool.
     pub(crate) runtime: Handle,
-}
-
-/// The identity of the user who issued a command, which the ledger records with the change.
-#[derive(Debug, Clone, Default)]
-pub struct Requester {
-    /// The name of the operator's token.
-    pub token: Option<Arc<str>>,
-    /// The client's IP address. `None` if it is unknown, or if the node itself initiated the change.
-    pub client: Option<IpAddr>,
-}
-
-impl Requester {
-    pub(crate) fn stamp(&self, time_ms: u64) -> ChangeStamp {
-        ChangeStamp {
-            time_ms,
-            token: self.token.as_deref().map(Into::into),
-            client: self.client.map(|client| client.to_string().into()),
-            member: None,
-            note: Some(Box::default()),
-        }
-    }
 }
 
 /// Startup and background maintenance.
@@ -125,6 +105,7 @@ impl SiteLedger {
                 unnamed_blobs: copy.unnamed_blobs.clone(),
                 disks: copy.storage.disks.clone(),
                 copy,
+                expected: ExpectedLedgers::default(),
                 follower,
                 cluster: OnceLock::new(),
                 majority_watch: MajorityMonitor::default(),
@@ -222,7 +203,7 @@ impl SiteLedger {
                 self.majority_watch.run(&**cluster).await;
             }
         };
-        tokio::join!(catch_up_loop, persist_loop, majority_loop);
+        tokio::join!(catch_up_loop, persist_loop, majority_loop, self.expected.follow(&self.copy));
     }
 
     async fn persist_and_compact(&self) -> Result<(), KeepError> {
@@ -500,7 +481,7 @@ impl SiteLedger {
 
     /// Whether the ledger may contain any model imported from a local folder. Lock-free, because every request to a hub mirror calls this.
     pub(crate) fn may_have_own_names(&self) -> bool {
-        self.copy.may_have_own_names() || self.is_behind()
+        self.copy.may_have_own_names() || self.is_behind() || self.expected.may_miss_any()
     }
 
     /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `mirror_filter`.
@@ -521,6 +502,7 @@ impl SiteLedger {
                 && has_name(mirror)
                 && mirror_filter(&ledger, mirror)
         }) || has_lost_own_names(&ledger)
+            || self.expected.misses_own_name(&ledger, repository)
     }
 
     /// Applies a Raft log entry. Returns `true` if the caller must treat the entry as a missed purge: it could not be applied, and it might

@@ -15,6 +15,7 @@ use super::store::{HEAD_RECORD, LedgerHead, copy_names};
 /// Returns the policy by which a cache finds the disks whose ledger is outdated, and decides which responses they retain.
 pub fn disk_policy() -> DiskPolicy {
     let mut policy = DiskPolicy::default();
+    policy.expects_keeps = true;
     policy.spared = unpurged_on_disk;
     policy.spared_if_restored = unremoved_on_disk;
     policy.sequence_keeps = || copy_names(HEAD_RECORD);

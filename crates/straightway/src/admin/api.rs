@@ -61,6 +61,7 @@ straightway admin listener
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
 /api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
+/api/confirm          POST accepts a restored or empty cache, or a new disk
 /api/listeners        the addresses of the data listeners
 /api/config           settings that can change at run time: GET, PATCH; POST has the node read all settings again
 ";
@@ -132,6 +133,7 @@ async fn route(
         "/api/choices" if request.method() == Method::POST => {
             super::keeps::answer_choices(node, request, &requester).await
         }
+        "/api/confirm" => super::confirm::answer(node, request).await,
         "/api/keeps" => super::keeps::answer(node, request, &requester).await,
         "/api/leases" => super::keeps::answer_leases(node, request, &requester).await,
         "/api/purge" if request.method() == Method::POST => {

@@ -3,8 +3,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use straightway_artifacts::DAMAGED_LEDGER;
 use straightway_artifacts::keep::messages::{KeepLoss, ReplicaShortage};
+use straightway_artifacts::{DAMAGED_LEDGER, UnexpectedLedger};
 use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
@@ -44,6 +44,7 @@ pub(crate) enum ReasonKind {
     Replicas,
     Quota,
     Credentials,
+    Ledger,
 }
 
 /// One reason why a node is degraded or failing.
@@ -69,6 +70,7 @@ pub(crate) struct Health {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HealthInputs<'a> {
     pub(super) is_draining: bool,
+    pub(super) unexpected_ledger: Option<UnexpectedLedger>,
     pub(super) disks: &'a [DiskReport],
     /// The path of a member's data folder, if it is full or nearly so.
     pub(super) full_data_folder: Option<&'a Path>,
@@ -111,7 +113,7 @@ impl HealthStatus {
 
 impl ReasonKind {
     /// All kinds, with their names.
-    pub(crate) const ALL: [(Self, &str); 11] = [
+    pub(crate) const ALL: [(Self, &str); 12] = [
         (Self::Draining, "draining"),
         (Self::Disk, "disk"),
         (Self::Leader, "leader"),
@@ -123,6 +125,7 @@ impl ReasonKind {
         (Self::Replicas, "replicas"),
         (Self::Quota, "quota"),
         (Self::Credentials, "credentials"),
+        (Self::Ledger, "ledger"),
     ];
 }
 
@@ -133,6 +136,9 @@ impl Health {
         if signs.is_draining {
             let text = "the node is shutting down, and takes no new connections; send clients to another one";
             health.add(HealthStatus::Failing, ReasonKind::Draining, "", text);
+        }
+        if let Some(finding) = signs.unexpected_ledger {
+            health.add(HealthStatus::Degraded, ReasonKind::Ledger, "", &finding.to_string());
         }
         health.check_cache(signs);
         if let Some(folder) = signs.full_data_folder {
@@ -419,6 +425,7 @@ mod tests {
             [missing[0].clone(), disk("other", |report| report.fault = Some("gone".into()))];
         let well = HealthInputs {
             is_draining: false,
+            unexpected_ledger: None,
             disks: &sound,
             full_data_folder: None,
             error_counts: none,

@@ -9,6 +9,7 @@ mod cache_watch;
 mod catalogue;
 mod changes;
 mod cluster;
+mod confirm;
 mod dashboard;
 mod data_folder;
 mod du;

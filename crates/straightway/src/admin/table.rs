@@ -261,6 +261,7 @@ impl StatsSnapshot {
         let is_data_folder_full = node.is_data_folder_full.load(Ordering::Relaxed);
         snapshot.health = Health::evaluate(HealthInputs {
             is_draining: node.is_draining(),
+            unexpected_ledger: node.artifacts.unexpected_ledger(),
             disks: &snapshot.disks,
             full_data_folder: is_data_folder_full.then(|| node.storage.data_dir()),
             is_in_doubt: node.storage.responses().missed_purge_count().is_some()

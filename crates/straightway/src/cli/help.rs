@@ -25,7 +25,7 @@ const COMMAND_GROUPS: &[(&str, &str)] = &[
     ("Clean up", "du prune rm purge"),
     ("See what happens", "history watch top explain"),
     ("Store your own files", "put sync get"),
-    ("Operate nodes", "check reload cluster fsck"),
+    ("Operate nodes", "check reload confirm cluster fsck"),
     ("Tools", "bench probe completions man"),
 ];
 

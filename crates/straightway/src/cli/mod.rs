@@ -5,6 +5,7 @@ mod bench;
 mod bundled;
 mod check;
 mod cluster;
+mod confirm;
 mod du;
 mod explain;
 mod export;
@@ -111,6 +112,8 @@ enum CliCommand {
     Purge(purge::PurgeArgs),
     /// Have a node read its configuration file and certificates again
     Reload(reload::ReloadArgs),
+    /// Have a node accept a restored or empty cache, or a new disk
+    Confirm(confirm::ConfirmArgs),
     /// Show the events of a node, or its requests, as they happen
     Watch(watch::WatchArgs),
     /// Show the busiest URLs of the last minute
@@ -141,6 +144,7 @@ impl CliCommand {
                 | Self::Watch(_)
                 | Self::Top(_)
                 | Self::Probe(_)
+                | Self::Confirm(_)
         )
     }
 }
@@ -182,6 +186,7 @@ pub fn main() -> ExitCode {
         CliCommand::Prune(prune) => run_client_command(prune.run(&global)),
         CliCommand::Purge(purge) => run_client_command(purge.run(&global)),
         CliCommand::Reload(reload) => run_client_command(reload.run(&global)),
+        CliCommand::Confirm(confirm) => run_client_command(confirm.run(&global)),
         CliCommand::Watch(watch) => run_client_command(watch.run(&global)),
         CliCommand::Top(top) => run_client_command(top.run(&global)),
         CliCommand::Cluster(cluster) => run_client_command(cluster.run(&global)),

@@ -40,7 +40,9 @@ impl CommandRisk {
             "cluster" if arguments.subcommand_name() == Some("status") => Self::Harmless,
             "cluster" if arguments.subcommand_name() != Some("remove") => Self::Replaces,
             "sync" if !arguments.get_flag("delete") => Self::Replaces,
-            "put" | "warm" | "import" | "export" | "verify" | "reload" | "bench" => Self::Replaces,
+            "put" | "warm" | "import" | "export" | "verify" | "reload" | "confirm" | "bench" => {
+                Self::Replaces
+            }
             _ => Self::Removes,
         })
     }

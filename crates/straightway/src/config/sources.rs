@@ -50,6 +50,16 @@ impl ConfigSources {
         secrets.map(|secret| TokenSettings::new(secret, TokenAccess::Admin)).collect()
     }
 
+    /// Returns a folder that is likely to outlast the cache's disks: systemd's `STATE_DIRECTORY`, or else that of the settings file.
+    pub(crate) fn state_folder(&self) -> Option<PathBuf> {
+        if let Some(folders) = std::env::var_os("STATE_DIRECTORY").filter(|list| !list.is_empty()) {
+            return std::env::split_paths(&folders).next();
+        }
+        let file =
+            std::path::absolute(self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE))).ok()?;
+        file.parent().filter(|_| file.is_file()).map(Path::to_owned)
+    }
+
     /// Reads the configuration file, and overrides its values with flags and environment variables.
     pub(crate) fn read(&self) -> Result<LoadedConfig, ConfigError> {
         let mut file = ConfigFile::read(self.file.as_deref())?;

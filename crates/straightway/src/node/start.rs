@@ -142,7 +142,8 @@ impl Node {
         let plain_addresses = plain.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
         let observer = ClusterObserver::new(feed.observer(), certificate.clone());
         let storage = open_observed_storage(&settings, &feed, &observer).await?;
-        let ledger = open_ledger(&settings, &storage).await?;
+        let config_sources = sources.as_ref().map(|(sources, _)| sources);
+        let ledger = open_ledger(&settings, &storage, config_sources).await?;
         let joined_cluster = match &settings.cluster {
             Some(cluster) => {
                 observer.member.set_ledger(&ledger);
@@ -159,7 +160,6 @@ impl Node {
         let (cluster, membership) = joined_cluster.unzip();
         let workers = network_threads(listeners.workers);
         let access_logger = access_logger(&settings)?;
-        let config_sources = sources.as_ref().map(|(sources, _)| sources);
         let (reload_handle, reload_requests) = ReloadHandle::new(config_sources.cloned());
         let mut bound_listeners = listeners.clone();
         bound_listeners.data.clone_from(&data_addresses);
@@ -256,6 +256,7 @@ impl Node {
         // Stopping the event feed disconnects its subscribers, which blocks for up to a second.
         drop(tokio::task::spawn_blocking(move || state.feed.stop()).await);
         self.admin_server.stop().await;
+        self.state.artifacts.write_notes().await;
         self.state.deliveries.finish(time_left()).await;
         self.state
             .storage
@@ -294,13 +295,22 @@ async fn open_storage(
     opened.map_err(|source| NodeError::Cache { act: "opened", source })
 }
 
-async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteLedger>, NodeError> {
+async fn open_ledger(
+    settings: &Settings,
+    storage: &Storage,
+    sources: Option<&ConfigSources>,
+) -> Result<Arc<SiteLedger>, NodeError> {
     let storage_settings = &settings.storage;
     let folder = settings.cluster.as_ref().map(|_| MemberFolder {
         path: storage_settings.data_dir.clone(),
         is_cache_given_up: storage_settings.format,
     });
-    SiteLedger::open(storage.keep_storage(), folder.as_ref()).await.map_err(ledger_failure)
+    let ledger =
+        SiteLedger::open(storage.keep_storage(), folder.as_ref()).await.map_err(ledger_failure)?;
+    let mut note_folders = vec![storage_settings.data_dir.clone()];
+    note_folders.extend(sources.and_then(ConfigSources::state_folder));
+    ledger.read_notes(note_folders).await;
+    Ok(ledger)
 }
 
 fn network_threads(configured_threads: usize) -> usize {
@@ -361,7 +371,11 @@ async fn open_artifacts(
             replication,
         }));
     }
-    Artifacts::open(ledger, link).await.map_err(ledger_failure)
+    let artifacts = Artifacts::open(ledger, link).await.map_err(ledger_failure)?;
+    if let Some(finding) = artifacts.unexpected_ledger() {
+        tracing::error!("{finding}");
+    }
+    Ok(artifacts)
 }
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.

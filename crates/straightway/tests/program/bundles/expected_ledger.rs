@@ -1,0 +1,301 @@
+//! A start finds an empty mount point, or a cache from a backup.
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+use straightway_testing::{Node, wait_until};
+use tempfile::TempDir;
+
+use super::{done, folder, run};
+use crate::origins::releases::{Services, Source};
+
+const FILES: usize = 12;
+
+/// A machine with the mount points `a` and `b`. The hub has a stranger's model `org/own`.
+struct Machine {
+    dir: TempDir,
+    services: Services,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let machine = Self { dir: folder(), services: Services::start() };
+        for name in ["a", "b", "a.other", "b.other", "model"] {
+            fs::create_dir(machine.path(name)).unwrap();
+        }
+        fs::write(machine.path("straightway.toml"), machine.services.routes()).unwrap();
+        machine.services.publish(Source::Hub, "own");
+        machine
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Each letter names a disk.
+    fn command(&self, disks: &str) -> Command {
+        let mut caches = disks.chars().map(|disk| self.path(&format!("{disk}/cache")));
+        let mut command = Node::command(&caches.next().unwrap(), &["--size", "32MiB"]);
+        for cache in caches {
+            command.arg("--cache").arg(cache);
+        }
+        command.current_dir(&self.dir).env_remove("STATE_DIRECTORY");
+        command
+    }
+
+    fn start(&self, disks: &str) -> Node {
+        Node::spawn(self.command(disks)).unwrap()
+    }
+
+    /// Mounts or unmounts a disk.
+    fn toggle_mount(&self, disk: &str) {
+        let other = format!("{disk}.other");
+        for (from, to) in [(disk, "moving"), (other.as_str(), disk), ("moving", other.as_str())] {
+            fs::rename(self.path(from), self.path(to)).unwrap();
+        }
+    }
+
+    /// Returns all that the command has printed.
+    fn run(&self, node: &Node, words: &[&str]) -> String {
+        let output = run(node, self.dir.path(), words, b"");
+        String::from_utf8([output.stderr.clone(), done(output)].concat()).unwrap()
+    }
+
+    fn publish(&self, node: &Node, name: &str) {
+        for number in 0..FILES {
+            fs::write(self.path(&format!("model/{number}.txt")), format!("{name} {number}"))
+                .unwrap();
+        }
+        let name = format!("huggingface:org/{name}");
+        self.run(node, &["import", "model", "--as", &name, "--keep", "forever"]);
+    }
+
+    fn publish_and_stop(&self, mut node: Node, name: &str) {
+        self.publish(&node, name);
+        node.child.terminate();
+    }
+
+    fn asks_hub(&self, node: &Node, name: &str) -> bool {
+        let before = self.services.requests();
+        node.client().get(&format!("/huggingface/org/{name}/resolve/main/config.json")).unwrap();
+        self.services.requests() > before
+    }
+
+    /// The notes beside the settings file.
+    fn note_files(&self) -> Vec<PathBuf> {
+        let paths = fs::read_dir(&self.dir).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|end| end == "ledger-note")).collect()
+    }
+
+    fn notes(&self) -> String {
+        self.note_files().iter().map(|path| fs::read_to_string(path).unwrap()).collect()
+    }
+}
+
+fn problem(node: &Node, kind: &str) -> String {
+    let stats = node.stats();
+    let reasons = stats["health"]["reasons"].as_array().unwrap().iter();
+    reasons
+        .filter(|reason| reason["kind"] == kind)
+        .filter_map(|reason| reason["text"].as_str())
+        .collect()
+}
+
+fn serves(node: &Node, name: &str) -> bool {
+    (0..FILES).all(|number| {
+        let path = format!("/huggingface/org/{name}/resolve/main/{number}.txt");
+        node.client().get(&path).unwrap().body == format!("{name} {number}").as_bytes()
+    })
+}
+
+#[test]
+fn a_missing_ledger_is_reported_and_its_names_stay_closed_until_it_is_confirmed() {
+    let machine = Machine::new();
+    let node = machine.start("a");
+    machine.publish(&node, "own");
+    wait_until("the name is noted", || machine.notes().contains("org/own"));
+    node.kill();
+    machine.toggle_mount("a");
+
+    let node = machine.start("a");
+    assert!(problem(&node, "ledger").contains("no ledger"));
+    assert!(!machine.asks_hub(&node, "own") && machine.asks_hub(&node, "public"));
+    machine.publish_and_stop(node, "later");
+
+    let node = machine.start("a");
+    assert!(problem(&node, "ledger").contains("another ledger"));
+    assert!(!machine.asks_hub(&node, "own"));
+    assert!(machine.run(&node, &["confirm"]).contains("org/own is no longer an own model"));
+    assert!(machine.asks_hub(&node, "own"));
+    node.kill();
+
+    let node = machine.start("a");
+    assert_eq!(problem(&node, "ledger"), "");
+    assert!(serves(&node, "later"));
+    assert_eq!(machine.run(&node, &["confirm"]), "nothing to confirm\n");
+}
+
+#[test]
+fn a_disk_that_is_back_needs_a_confirmation_only_if_it_hides_keeps() {
+    let machine = Machine::new();
+    machine.publish_and_stop(machine.start("a"), "first");
+    for hides_keeps in [false, true] {
+        machine.toggle_mount("a");
+        let mut node = machine.start("a");
+        if hides_keeps {
+            machine.publish(&node, "own");
+        }
+        node.child.terminate();
+        machine.toggle_mount("a");
+        let node = machine.start("a");
+        assert!(serves(&node, "first"));
+        assert_eq!(problem(&node, "ledger").is_empty(), !hides_keeps);
+        node.kill();
+    }
+}
+
+#[test]
+fn either_place_of_the_note_reveals_a_backup() {
+    for state_folder in ["state", "missing/state"] {
+        let machine = Machine::new();
+        let start = || {
+            let mut command = machine.command("a");
+            command.env("STATE_DIRECTORY", machine.path(state_folder));
+            Node::spawn(command).unwrap()
+        };
+        machine.publish_and_stop(start(), "first");
+        fs::copy(machine.path("a/cache"), machine.path("backup")).unwrap();
+        machine.publish_and_stop(start(), "own");
+        fs::rename(machine.path("backup"), machine.path("a/cache")).unwrap();
+        if state_folder == "state" {
+            fs::remove_dir_all(machine.path("a/cache.data")).unwrap();
+        }
+        let node = start();
+        assert!(problem(&node, "ledger").contains("an older ledger"), "{state_folder}");
+        assert!(serves(&node, "first") && !machine.asks_hub(&node, "own"));
+        assert_eq!(machine.notes(), "");
+    }
+}
+
+#[test]
+fn a_backup_with_a_strangers_model_does_not_serve_it_under_a_later_own_name() {
+    let machine = Machine::new();
+    let mut node = machine.start("a");
+    machine.run(&node, &["warm", "huggingface:org/own", "--keep", "forever"]);
+    node.child.terminate();
+    fs::copy(machine.path("a/cache"), machine.path("backup")).unwrap();
+    let node = machine.start("a");
+    machine.run(&node, &["rm", "huggingface:org/own"]);
+    machine.publish_and_stop(node, "own");
+    fs::rename(machine.path("backup"), machine.path("a/cache")).unwrap();
+
+    let requests = machine.services.requests();
+    let node = machine.start("a");
+    for (method, path) in [
+        ("GET", "org/own/resolve/main/config.json"),
+        ("GET", "Org/OWN/resolve/main/config.json"),
+        ("GET", "api/models/org/own"),
+        ("GET", "api/models/org/own/tree/main"),
+        ("POST", "api/models/org/own/paths-info/main"),
+    ] {
+        let body = (method == "POST").then_some(b"paths=config.json".as_slice());
+        let answer = node.client().request(method, &format!("/huggingface/{path}"), &[], body);
+        assert!(answer.unwrap().status >= 400, "{path}");
+    }
+    assert!(
+        !run(&node, machine.dir.path(), &["warm", "huggingface:org/own"], b"").status.success()
+    );
+    assert_eq!(machine.services.requests(), requests);
+}
+
+#[test]
+fn a_note_that_cannot_be_replaced_does_not_undo_a_confirmation() {
+    let machine = Machine::new();
+    machine.publish_and_stop(machine.start("a"), "own");
+    fs::create_dir(machine.note_files()[0].with_extension("new")).unwrap();
+    machine.toggle_mount("a");
+    let node = machine.start("a");
+    machine.run(&node, &["confirm"]);
+    node.kill();
+    assert!(machine.notes().contains("org/own"));
+    assert_eq!(problem(&machine.start("a"), "ledger"), "");
+}
+
+#[test]
+fn a_note_concerns_only_nodes_with_one_of_its_caches() {
+    let machine = Machine::new();
+    machine.start("a").child.terminate();
+    assert_eq!(machine.notes(), "");
+    machine.publish_and_stop(machine.start("a"), "own");
+    fs::write(machine.path("damaged.ledger-note"), "{").unwrap();
+    machine.toggle_mount("a");
+    for (disks, is_concerned) in [("b", false), ("ba", true)] {
+        let node = machine.start(disks);
+        assert_eq!(problem(&node, "ledger").is_empty(), !is_concerned);
+        node.kill();
+    }
+}
+
+#[test]
+fn nothing_is_kept_under_an_empty_mount_point_beside_a_known_disk() {
+    for disk in ["a", "b"] {
+        let machine = Machine::new();
+        machine.start("ab").kill();
+        machine.toggle_mount(disk);
+        machine.start("ab").kill();
+        let node = machine.start("ab");
+        machine.run(&node, &["reload"]);
+        assert!(problem(&node, "disk").contains("empty mount point"));
+        machine.publish_and_stop(node, "own");
+        assert!(!machine.path(disk).join("cache").exists());
+        machine.toggle_mount(disk);
+        let node = machine.start("ab");
+        assert!(serves(&node, "own"));
+        assert_eq!(node.stats()["health"]["status"], "ok");
+    }
+}
+
+#[test]
+fn a_file_that_an_earlier_start_has_left_under_a_mount_point_is_not_used() {
+    let machine = Machine::new();
+    machine.publish_and_stop(machine.start("ab"), "first");
+    machine.toggle_mount("a");
+    machine.toggle_mount("b");
+    machine.start("ab").kill();
+    machine.toggle_mount("a");
+    let node = machine.start("ab");
+    machine.run(&node, &["reload"]);
+    assert!(problem(&node, "disk").contains("empty mount point"));
+    machine.publish_and_stop(node, "own");
+    machine.toggle_mount("b");
+    let node = machine.start("ab");
+    assert!(serves(&node, "first") && serves(&node, "own"));
+}
+
+#[test]
+fn a_new_disk_is_used_once_it_is_confirmed_and_a_deleted_file_at_once() {
+    let machine = Machine::new();
+    machine.start("ab").kill();
+    machine.toggle_mount("b");
+    let node = machine.start("ab");
+    assert!(machine.run(&node, &["confirm"]).contains("b/cache is in use"));
+    assert_eq!(problem(&node, "disk"), "");
+    node.kill();
+    fs::remove_file(machine.path("b/cache")).unwrap();
+    assert_eq!(problem(&machine.start("ab"), "disk"), "");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs fallocate")]
+fn a_cache_file_with_holes_is_preallocated_again() {
+    let machine = Machine::new();
+    machine.publish_and_stop(machine.start("a"), "own");
+    let mut copy = Command::new("cp");
+    copy.args(["--sparse=always", "a/cache", "b/cache"]).current_dir(&machine.dir);
+    done(copy.output().unwrap());
+    let allocated_mib = || fs::metadata(machine.path("b/cache")).unwrap().blocks() >> 11;
+    assert!(allocated_mib() < 32);
+    assert!(serves(&machine.start("b"), "own"));
+    assert!(allocated_mib() >= 32);
+}
