@@ -256,6 +256,22 @@ impl Action {
     }
 }
 
+impl HoldSelector {
+    /// The item whose holds are selected.
+    pub fn item(&self) -> &ItemId {
+        let (Self::Item(id) | Self::One(id, _)) = self;
+        id
+    }
+
+    /// Whether `hold`, which is one of that item, is selected.
+    pub fn selects(&self, hold: &Hold) -> bool {
+        match self {
+            Self::Item(_) => true,
+            Self::One(_, owner) => hold.owner == *owner,
+        }
+    }
+}
+
 impl Addition {
     /// Creates an empty addition for an item.
     pub fn to(item: ItemId) -> Self {

@@ -11,8 +11,9 @@ use crate::index::KeyUser;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 use crate::state::{
     ChangeId, ChangeTime, File, History, HoldEnd, Item, Lease, LedgerContent, MirrorAddress, Purge,
-    Revocation, RouteEndpoints, RouteKeys, Snapshot, TagEntry, VersionVector, route_keys,
+    Revocation, RouteEndpoints, RouteKeys, Snapshot, TagEntry, VersionVector, route_keys, stems_of,
 };
+use crate::tag_changes::TagChanges;
 
 /// Maximum number of leases, and therefore of concurrently running commands.
 const MAX_LEASES: usize = 1024;
@@ -283,6 +284,15 @@ impl Ledger {
         self.catalog.indexes().keys.users(key).next().is_some()
     }
 
+    /// Returns the files of all items to which the response with the cache key `key` belongs.
+    pub fn files_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a File> {
+        let items = self.catalog.indexes().keys.users(key).filter_map(|user| match user {
+            KeyUser::Item(id) => self.item(id),
+            KeyUser::Lease(_) => None,
+        });
+        items.flat_map(move |item| stems_of(key).flat_map(move |stem| item.files_at(stem)))
+    }
+
     /// Returns a predicate that is true for a cache key that would be unused once `items` were removed.
     pub fn unused_without(&self, items: &[ItemId]) -> impl Fn(&str) -> bool + use<'_> {
         let removed_users: BTreeSet<_> = items.iter().map(KeyUser::item).collect();
@@ -315,6 +325,12 @@ impl Ledger {
             }
         }
         sort_keys
+    }
+
+    /// Returns the tags of models and images that an operator's `command` would move or remove now. Added versions need no files for that.
+    /// The cost depends on the affected items and tags rather than on the size of the ledger.
+    pub fn tag_changes(&self, command: &Command) -> TagChanges {
+        commands::tag_changes(&self.catalog, command)
     }
 
     /// Whether a purge may change the ledger.

@@ -10,7 +10,7 @@
 //! | file | job |
 //! |---|---|
 //! | `ledger.rs` | [`Ledger`]: applies changes and answers questions. Begin here |
-//! | `change.rs`, `error.rs`, `effects.rs` | its input and its output |
+//! | `change.rs`, `error.rs`, `effects.rs`, `tag_changes.rs` | its input and its output |
 //! | `commands/` | what each command does |
 //! | `state/` | what is stored: items, tags, mirrors, leases and the history |
 //! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
@@ -28,6 +28,7 @@ mod names;
 mod parallel;
 mod state;
 mod stream;
+mod tag_changes;
 
 pub use change::{
     Action, Addition, Change, ChangeStamp, Command, Expiry, HistoryNote, HoldSelector, NewHold,
@@ -46,3 +47,4 @@ pub use state::{
     TagEntry, VersionVector,
 };
 pub use stream::ReplayError;
+pub use tag_changes::{TagChange, TagChanges, TagWarning};

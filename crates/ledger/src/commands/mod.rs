@@ -1,5 +1,6 @@
 //! What each command does. A command can be refused only before it changes anything, so [`check`] and [`run`] are separate.
 mod add;
+mod forecast;
 mod merge;
 mod prune;
 mod purge;
@@ -7,6 +8,7 @@ mod remove;
 mod report;
 
 pub(crate) use add::check_preconditions;
+pub(crate) use forecast::tag_changes;
 pub use prune::PruneObstacle;
 pub(crate) use prune::find_obstacle;
 pub(crate) use purge::{may_affect_ledger, purged_items};

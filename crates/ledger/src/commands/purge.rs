@@ -20,15 +20,26 @@ pub(crate) fn purged_items(
     catalog: &Catalog,
     purges: impl IntoIterator<Item = Purge>,
 ) -> impl Iterator<Item = ItemId> {
+    by_item(catalog, purges).into_iter().filter_map(move |(id, purges)| {
+        let loses_file = catalog.item(&id)?.all_files().any(|file| purges.covers(file));
+        loses_file.then_some(id)
+    })
+}
+
+/// Returns the items whose files `purges` may match, each with its share of them.
+pub(super) fn by_item(
+    catalog: &Catalog,
+    purges: impl IntoIterator<Item = Purge>,
+) -> Vec<(ItemId, PurgeSet)> {
     let mut by_user = BTreeMap::new();
     for purge in purges {
         assign_to_key_users(catalog, &purge, &mut by_user);
     }
-    by_user.into_iter().filter_map(move |(user, purges)| {
+    let items = by_user.into_iter().filter_map(|(user, purges)| {
         let KeyUser::Item(id) = user else { return None };
-        let loses_file = catalog.item(&id)?.all_files().any(|file| purges.covers(file));
-        loses_file.then(|| ItemId::clone(&id))
-    })
+        Some((ItemId::clone(&id), purges))
+    });
+    items.collect()
 }
 
 /// Groups purges by what they affect: adds `purge` to the entry in `by_user` of each ledger item or lease whose files it may match.
@@ -117,7 +128,7 @@ fn affected_key_users<'a>(
 /// A set of purges to match files against. There can be one single-key purge for each file of an artifact, so those keys are stored in the
 /// set `stems` for fast lookup.
 #[derive(Default)]
-struct PurgeSet {
+pub(super) struct PurgeSet {
     stems: BTreeSet<Text>,
     other_purges: Vec<Purge>,
 }
@@ -130,7 +141,7 @@ impl PurgeSet {
         }
     }
 
-    fn covers(&self, file: &File) -> bool {
+    pub(super) fn covers(&self, file: &File) -> bool {
         file.keys().any(|(stem, _)| self.stems.contains(stem))
             || self.other_purges.iter().any(|purge| purge.covers(file))
     }

@@ -6,17 +6,13 @@ use straightway_mirrors::Preset;
 use super::purge::purge;
 use crate::catalog::{Catalog, EditScope};
 use crate::change::{Expiry, HoldSelector, Removal};
-use crate::names::ItemId;
-use crate::state::{Discard, Item, VersionVector};
+use crate::names::{ItemId, TagId};
+use crate::state::{Discard, Item, Purge, VersionVector};
 
 pub(super) fn release(catalog: &mut Catalog, selectors: &[HoldSelector]) {
     for selector in selectors {
-        let (id, owner) = match selector {
-            HoldSelector::Item(id) => (id, None),
-            HoldSelector::One(id, owner) => (id, Some(owner)),
-        };
-        catalog.reduce_item(id, EditScope::Holds, |item| {
-            item.end_holds(|hold| owner.is_none_or(|owner| hold.owner == *owner));
+        catalog.reduce_item(selector.item(), EditScope::Holds, |item| {
+            item.end_holds(|hold| selector.selects(hold));
         });
     }
 }
@@ -40,12 +36,13 @@ pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
     }
 }
 
-pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
-    let mut items = BTreeSet::from_iter(removal.items);
+/// Returns the items that `removal` takes, and the tags that it takes with their whole history.
+pub(super) fn targets(catalog: &Catalog, removal: &Removal) -> (BTreeSet<ItemId>, BTreeSet<TagId>) {
+    let mut items: BTreeSet<_> = removal.items.iter().cloned().collect();
     for repository in &removal.repositories {
         items.extend(catalog.state.content.versions(repository).map(|(id, _)| id.clone()));
     }
-    let mut tags = BTreeSet::from_iter(removal.tags);
+    let mut tags: BTreeSet<_> = removal.tags.iter().cloned().collect();
     tags.retain(|tag| {
         catalog
             .state
@@ -58,6 +55,18 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     let items_losing_tags =
         items.iter().filter(|id| !removal.is_pruning && should_remove_tags(catalog, id));
     tags.extend(items_losing_tags.flat_map(|id| catalog.tags_at(id)).cloned());
+    (items, tags)
+}
+
+pub(super) fn purges_of(removal: &Removal) -> impl Iterator<Item = Purge> {
+    removal.discards.iter().filter_map(|discard| match discard {
+        Discard::Purge(purge) => Some(purge.clone()),
+        _ => None,
+    })
+}
+
+pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
+    let (items, tags) = targets(catalog, &removal);
     let mut keys = BTreeSet::new();
     for tag in &tags {
         catalog.edit_tag(tag, |history| {
@@ -71,11 +80,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
         });
     }
     release(catalog, &removal.holds);
-    let purges = removal.discards.iter().filter_map(|discard| match discard {
-        Discard::Purge(purge) => Some(purge.clone()),
-        _ => None,
-    });
-    purge(catalog, purges);
+    purge(catalog, purges_of(&removal));
     let stem_discards = keys.difference(&removal.spared_stems).cloned().map(Discard::Stem);
     catalog.effects.discards.extend(stem_discards.chain(removal.discards));
 }

@@ -86,6 +86,13 @@ impl Item {
         by_key.filter_map(|group| Some(&group.iter().max_by_key(|fact| fact.made_by)?.value))
     }
 
+    /// Returns the entries of the file with the cache key `key`.
+    pub(crate) fn files_at<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a File> {
+        let entries = self.files.entries();
+        let start = entries.partition_point(|fact| *fact.value.key < *key);
+        entries[start..].iter().map(|fact| &fact.value).take_while(move |file| *file.key == *key)
+    }
+
     /// Returns the holds that protect this item from eviction. After a ledger merge, one owner may have several holds.
     pub fn holds(&self) -> impl Iterator<Item = &Hold> {
         self.holds.values()
@@ -136,6 +143,11 @@ impl Item {
     /// Whether the item was imported from a local folder, in which case its name is never requested upstream.
     pub fn is_own(&self) -> bool {
         self.records.values().any(|record| record.is_own)
+    }
+
+    /// Whether this site has made the version from a folder.
+    pub(crate) fn is_local(&self) -> bool {
+        self.records.values().any(Record::is_local)
     }
 
     /// Returns the aliases of the item's repository, each with the sequence number of the change that recorded it.
@@ -296,6 +308,20 @@ impl Record {
             // Serialization cannot fail, because every map in a record has string keys.
             json: serde_json::to_string(artifact).unwrap_or_default().into(),
         }
+    }
+
+    pub(crate) fn is_own(&self) -> bool {
+        self.is_own
+    }
+
+    /// Reads [`ArtifactRecord::is_local`] without building the list of files.
+    pub(crate) fn is_local(&self) -> bool {
+        #[derive(Deserialize)]
+        struct Provenance {
+            local: bool,
+        }
+        self.is_own
+            && serde_json::from_str::<Provenance>(&self.json).is_ok_and(|fields| fields.local)
     }
 
     pub(crate) fn is_imported(&self) -> bool {

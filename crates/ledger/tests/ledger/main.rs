@@ -14,3 +14,4 @@ mod random;
 mod removals;
 mod revocations;
 mod streams;
+mod tag_changes;

@@ -117,6 +117,29 @@ proptest! {
     }
 
     #[test]
+    fn each_command_changes_the_tags_that_were_announced(commands in prop::collection::vec(command(), 30)) {
+        let mut site = Site::new(1);
+        for command in commands.into_iter().filter(|command| !matches!(command, Command::Forget { .. })) {
+            // No command of an operator adds a version that the ledger drops at once.
+            if matches!(&command, Command::Add { additions, .. } if additions.iter().any(|added| added.hold.is_none() && added.records.is_empty())) {
+                continue;
+            }
+            let announced = site.tag_changes(&command).listed;
+            let before = site.clone();
+            site.run(command);
+            for model in MODELS {
+                let [from, to] = [&before, &site].map(|site| {
+                    let has_files = |version: &&str| site.item(&repository(model).version(*version)).is_some_and(|item| item.files().count() > 0);
+                    site.main_of(model).first().copied().filter(has_files)
+                });
+                let change = announced.iter().find(|change| change.name.ends_with(model));
+                let change = change.map(|change| (Some(change.from.as_str()), change.to.as_deref()));
+                prop_assert!(from.is_none() || change == (from != to).then_some((from, to)), "{change:?} {from:?} {to:?}");
+            }
+        }
+    }
+
+    #[test]
     fn unrelated_ledgers_lose_nothing_to_each_other(ours in commands(), theirs in commands()) {
         let cluster = after(Site::new(1), ours);
         let joiner = after(Site::new(2), theirs);

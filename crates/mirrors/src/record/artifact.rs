@@ -14,6 +14,7 @@ pub(crate) const MAX_ALIASES: usize = 16;
 
 /// The metadata of one version of a model, image or package. For models and packages, bundles store its JSON as the OCI config blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent fields of a stored format")]
 pub struct ArtifactRecord {
     /// The kind of the artifact's mirror.
     pub kind: RecordKind,
@@ -53,6 +54,12 @@ pub struct ArtifactRecord {
     /// True for a model imported from a local folder. Its name is never requested upstream.
     #[serde(default, rename = "own", skip_serializing_if = "std::ops::Not::not")]
     pub is_own: bool,
+    /// True if this site has made the version from a folder. Exports leave it out.
+    #[serde(default, rename = "local", skip_serializing_if = "std::ops::Not::not")]
+    pub is_local: bool,
+    /// True if the command `tag` has given the version a tag, so the service's earlier answers may contradict it. Exports leave it out.
+    #[serde(default, rename = "retagged", skip_serializing_if = "std::ops::Not::not")]
+    pub is_retagged: bool,
     /// For PyPI: the path of the package index that lists this version. `None` for the default index, `simple/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<String>,
@@ -165,6 +172,8 @@ impl ArtifactRecord {
             mirror: None,
             is_extra: false,
             is_own: false,
+            is_local: false,
+            is_retagged: false,
             index: None,
             signatures: BTreeMap::new(),
             referrers: BTreeMap::new(),
@@ -211,6 +220,8 @@ impl ArtifactRecord {
         }
         self.files.extend(other_files.into_values().cloned());
         self.is_own |= other.is_own;
+        self.is_local |= other.is_local;
+        self.is_retagged |= other.is_retagged;
         self.referrers.extend(other.referrers.clone());
         for (tag, digest) in &other.signatures {
             self.signatures.entry(tag.clone()).or_insert_with(|| digest.clone());

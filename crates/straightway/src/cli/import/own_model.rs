@@ -42,7 +42,7 @@ pub(super) fn open(
     let description = card::read_description(&local_files, scan);
     scan.build_bundle(
         folder,
-        vec![ArtifactRecord { tags, files, description, is_own: true, ..model }],
+        vec![ArtifactRecord { tags, files, description, is_own: true, is_local: true, ..model }],
     )
 }
 
