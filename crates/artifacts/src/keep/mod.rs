@@ -20,6 +20,7 @@
 mod answers;
 mod client_leases;
 mod fingerprint;
+mod handover;
 mod lease;
 mod leftovers;
 mod losses;
@@ -40,7 +41,7 @@ mod watch;
 
 pub(crate) use lease::{CommandLease, RENEWAL_INTERVAL};
 pub(crate) use leftovers::IncompleteBodyPolicy;
-pub(crate) use names::{add_removed, owner_of};
+pub(crate) use names::{add_removed, hold_for_tag, owner_of};
 pub(crate) use resolve::{ResolvedPaths, WantedPaths, resolve};
 pub use service::Keeps;
 pub(crate) use verify::StemCheck;

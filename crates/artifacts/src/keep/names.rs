@@ -1,6 +1,11 @@
 //! Finds the holds (the ledger entries that keep a version) that a name refers to. It does no I/O.
-use straightway_ledger::{Hold, HoldOwner, HoldSelector, Item, ItemId, Ledger, Removal, Text};
-use straightway_mirrors::ArtifactName;
+use std::collections::BTreeMap;
+
+use straightway_ledger::{
+    Addition, Hold, HoldEnd, HoldOwner, HoldSelector, Item, ItemId, Ledger, NewHold, Precondition,
+    Removal, Text,
+};
+use straightway_mirrors::{ArtifactName, HubRequest};
 
 use super::views::versions_of;
 use crate::inventory::{Artifact, RemovalPlan};
@@ -33,13 +38,22 @@ pub(super) fn holds_released_by(
     let parsed_name = name.parse::<ArtifactName>().ok();
     let matches_typed_name =
         |hold: &Hold| hold.typed_names.iter().any(|typed_name| is_same_name(typed_name, name));
-    let matches_name = |hold: &&Hold| is_same_name(&hold.name, name) || matches_typed_name(hold);
+    let matches_name = |(id, hold): &(&ItemId, &Hold)| {
+        // An import holds a version for all its tags, but records only one name.
+        let is_imported_tag = matches!(hold.owner, HoldOwner::Bundle(_))
+            && parsed_name
+                .as_ref()
+                .and_then(tag_in)
+                .is_some_and(|tag| ledger.tags_at(id).any(|other| **other == *tag));
+        is_same_name(&hold.name, name) || matches_typed_name(hold) || is_imported_tag
+    };
     let candidates = parsed_name
         .iter()
         .flat_map(|parsed_name| versions_of(ledger, parsed_name))
         .chain(ledger.paths());
     let mut matching_holds: Vec<_> = candidates
-        .flat_map(|(id, item)| item.holds().filter(matches_name).map(move |hold| (id, hold)))
+        .flat_map(|(id, item)| item.holds().map(move |hold| (id, hold)))
+        .filter(matches_name)
         .collect();
     if matching_holds.is_empty() && lock.is_none() {
         // Fall back to searching the whole ledger, because an API client may have kept a version under a `typed_name` that is unrelated to
@@ -66,6 +80,62 @@ pub(super) fn holds_released_by(
         }
     };
     matching_holds.into_iter().map(selector).collect()
+}
+
+/// Returns the holds that the other tags of a version need before `--keep 0` of the tag `name` ends a hold that they all share. Each
+/// comes with the condition that the shared hold still exists.
+pub(super) fn holds_for_other_tags(
+    ledger: &Ledger,
+    name: &str,
+    now_ms: u64,
+) -> Vec<(Addition, Precondition)> {
+    let Ok(parsed_name) = name.parse::<ArtifactName>() else { return Vec::new() };
+    let Some(released_tag) = tag_in(&parsed_name) else { return Vec::new() };
+    let mut shared_holds = BTreeMap::<_, Vec<_>>::new();
+    for selector in holds_released_by(ledger, name, None) {
+        if let HoldSelector::One(id, HoldOwner::Bundle(_) | HoldOwner::Exact) = &selector {
+            let holds = ledger.item(id).into_iter().flat_map(Item::holds);
+            shared_holds
+                .entry(id.clone())
+                .or_default()
+                .extend(holds.filter(|hold| selector.selects(hold)));
+        }
+    }
+    let is_default = |tag: &str| [HubRequest::MAIN, HubRequest::HEAD].contains(&tag);
+    let is_released =
+        |tag: &str| tag == released_tag || is_default(tag) && is_default(released_tag);
+    let mut additions = Vec::new();
+    for (id, holds) in shared_holds {
+        let Some(longest) = holds.into_iter().max_by_key(|hold| hold.end) else { continue };
+        for tag in ledger.tags_at(&id).filter(|tag| !is_released(tag)) {
+            let hold = hold_for_tag(&parsed_name, tag, longest, now_ms);
+            let mut old_holds = ledger.item(&id).into_iter().flat_map(Item::holds);
+            if !old_holds.any(|old| old.owner == hold.owner && old.end >= longest.end) {
+                let addition = Addition { hold: Some(hold), ..Addition::to(id.clone()) };
+                additions.push((addition, Precondition::Hold(id.clone(), longest.owner.clone())));
+            }
+        }
+    }
+    additions
+}
+
+/// Builds a hold that belongs to `tag` of the repository `name`, and ends together with `source`.
+pub(crate) fn hold_for_tag(name: &ArtifactName, tag: &str, source: &Hold, now_ms: u64) -> NewHold {
+    let typed_name = ArtifactName { version: Some(tag.to_owned()), ..name.clone() }.to_string();
+    NewHold {
+        owner: tag_owner(&typed_name),
+        name: source.name.clone(),
+        typed_names: [typed_name.into()].into(),
+        length_ms: match source.end {
+            HoldEnd::At { time_ms, .. } => Some(time_ms.saturating_sub(now_ms)),
+            HoldEnd::Never => None,
+        },
+    }
+}
+
+/// The branch or tag that the name of a model or image would mean.
+pub(super) fn tag_in(name: &ArtifactName) -> Option<&str> {
+    name.version.as_deref().or(name.kind.default_version()).filter(|_| name.kind.has_blobs())
 }
 
 /// Works out what the ledger must delete when the user removes `name`, and adds it to `removal`. This covers versions, paths and their

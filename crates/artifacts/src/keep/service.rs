@@ -176,6 +176,9 @@ impl Keeps {
     ) -> BoxFuture<'a, Result<KeepList, KeepError>> {
         Box::pin(async move {
             self.ledger.require_current().await?;
+            if lock.is_none() {
+                self.hand_over_holds(name).await?;
+            }
             let (selectors, keeps) = {
                 let ledger = self.ledger.read();
                 let selectors = holds_released_by(&ledger, &redacted(name), lock);
