@@ -29,4 +29,5 @@ pub use ledger::{
 };
 pub use service::{Artifacts, LocalMember};
 pub use storage::KeepStorage;
+pub use straightway_ledger::TagChanges;
 pub use units::human_bytes;

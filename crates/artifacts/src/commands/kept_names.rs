@@ -3,7 +3,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
-use straightway_ledger::{self as ledger, HoldSelector, ItemId, Ledger, Removal};
+use straightway_ledger::{
+    self as ledger, Command, HoldSelector, ItemId, Ledger, Removal, TagChanges,
+};
+use straightway_mirrors::ArtifactName;
 
 use crate::ledger::ledger_purge;
 
@@ -20,22 +23,30 @@ pub struct KeptNames {
     /// The number of artifacts, including those that `names` leaves out.
     #[serde(rename = "kept_total", skip_serializing_if = "is_default")]
     pub total: usize,
+    /// The tags that move or go, also those of imported versions that are not kept.
+    #[serde(flatten)]
+    pub tags: TagChanges,
 }
 
 impl KeptNames {
     pub(super) fn from_purge(state: &Ledger, purges: &[Purge], tagged_keys: &[String]) -> Self {
         let key_purges = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
-        let items = state.items_purged_by(purges.iter().filter_map(ledger_purge).chain(key_purges));
-        Self::from_items(state, items.iter())
+        let purges: Vec<_> = purges.iter().filter_map(ledger_purge).chain(key_purges).collect();
+        let items = state.items_purged_by(purges.iter().cloned());
+        let tags = state.tag_changes(&Command::Purge { purges, tagged_keys: Vec::new() });
+        Self { tags, ..Self::from_items(state, items.iter()) }
     }
 
-    pub(super) fn from_removal(ledger: &Ledger, removal: &Removal) -> Self {
+    pub(super) fn from_removal(ledger: &Ledger, name: &ArtifactName, removal: &Removal) -> Self {
+        let mut tags = ledger.tag_changes(&Command::Remove(removal.clone()));
+        if let Some(tag) = &name.version {
+            tags.expect_removal(tag);
+        }
         let versions =
             removal.repositories.iter().flat_map(|name| ledger.versions(name)).map(|(id, _)| id);
-        let released_items = removal.holds.iter().map(|selector| match selector {
-            HoldSelector::Item(id) | HoldSelector::One(id, _) => id,
-        });
-        Self::from_items(ledger, removal.items.iter().chain(versions).chain(released_items))
+        let released_items = removal.holds.iter().map(HoldSelector::item);
+        let items = removal.items.iter().chain(versions).chain(released_items);
+        Self { tags, ..Self::from_items(ledger, items) }
     }
 
     fn from_items<'a>(ledger: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
@@ -45,7 +56,11 @@ impl KeptNames {
 
     fn from_names(names: BTreeSet<String>) -> Self {
         let total = names.len();
-        Self { names: names.into_iter().take(MAX_NAMES).collect(), total }
+        Self {
+            names: names.into_iter().take(MAX_NAMES).collect(),
+            total,
+            tags: TagChanges::default(),
+        }
     }
 
     /// Whether no kept artifact is affected.
@@ -63,7 +78,9 @@ impl KeptNames {
     pub fn merge(&mut self, other: Self) {
         let unlisted_count = self.unnamed().saturating_add(other.unnamed());
         self.names.extend(other.names);
-        *self = Self::from_names(std::mem::take(&mut self.names));
+        self.tags.merge(other.tags);
+        let Self { names, tags, .. } = std::mem::take(self);
+        *self = Self { tags, ..Self::from_names(names) };
         self.total = self.total.saturating_add(unlisted_count);
     }
 }

@@ -9,6 +9,7 @@
 //! | `chores.rs` | the changes that a node makes by itself |
 //! | `purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
 //! | `remove.rs` | `rm` |
+//! | `tag.rs` | `tag` |
 //! | `prune/` | `prune` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
@@ -28,6 +29,7 @@ mod prune;
 mod purge;
 mod records;
 mod remove;
+mod tag;
 mod verify;
 mod verify_report;
 
@@ -39,5 +41,6 @@ pub use kept_names::KeptNames;
 pub use names::no_match_text;
 pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow};
 pub use remove::ArtifactRemoval;
+pub use tag::{TagReport, TagRequest};
 pub use verify::{Verification, VerifyProgress};
 pub use verify_report::{CheckState, VerifiedArtifact, VerifiedFile, VerifyReport};

@@ -94,7 +94,7 @@ impl Artifacts {
                 return Err(unclear_tag_error(name, &plan.candidates, is_tag_lost));
             }
             let removed_tags = removed_tags(&ledger.read(), name, &removal.items);
-            let kept_names = KeptNames::from_removal(&ledger.read(), &removal);
+            let kept_names = KeptNames::from_removal(&ledger.read(), name, &removal);
             // If nothing is cached, report the names from the ledger. A keep whose files never arrived still reserves their space, so it
             // must be removable.
             let removed = if has_matches {
@@ -167,7 +167,11 @@ impl Artifacts {
                 .with_inventory(move |inventory| inventory.plan_removal(&target_name, false))
                 .await?;
             let ledger = self.ledger.read();
-            Ok(KeptNames::from_removal(&ledger, &removal_of(&ledger, name, &mut plan)))
+            let removal = Removal {
+                as_of: ledger.position().clone(),
+                ..removal_of(&ledger, name, &mut plan)
+            };
+            Ok(KeptNames::from_removal(&ledger, name, &removal))
         })
     }
 

@@ -40,7 +40,8 @@ impl ObservedTagTargets {
     }
 }
 
-/// Returns the recorded targets of each branch and tag, the newest first. The flag is `true` if the target version was imported.
+/// Returns the recorded targets of each branch and tag, the newest first. The flag is `true` if `import` or `tag` may have chosen
+/// the target, rather than the service.
 fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut histories = BTreeMap::<_, Vec<_>>::new();
     let is_own_model = repository.is_own_model();
@@ -48,10 +49,10 @@ fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTa
     // Skip packages, because their tags are part of the index page.
     for record in records.filter(|_| repository.preset.has_blobs()) {
         for (tag, target) in &record.tags {
-            histories
-                .entry(tag)
-                .or_default()
-                .push((target, record.reason == RecordReason::Imported));
+            histories.entry(tag).or_default().push((
+                target,
+                record.reason == RecordReason::Imported || record.artifact.is_retagged,
+            ));
         }
     }
     for history in histories.values_mut() {
@@ -99,16 +100,16 @@ fn samples(repository: &StoredRepository) -> impl Iterator<Item = &String> {
 /// Returns the `(tag, version)` pairs for which the ledger's target takes precedence over cached origin responses. `sent_ms` has the time
 /// of each tag's latest origin response.
 ///
-/// The ledger wins if the tag has no such response, if the tag was imported after that response, or if the model was imported from a local
-/// folder.
+/// The ledger wins if the tag has no such response, if `import` or `tag` has set it after that response, or if the model was imported
+/// from a local folder.
 pub(super) fn overriding_ledger_tags(
     repository: &StoredRepository,
     sent_ms: &HashMap<String, u64>,
 ) -> Vec<(String, String)> {
     let overrides = tag_histories(repository).into_iter().filter_map(|(tag, history)| {
-        let (target, is_imported) = history.first()?;
+        let (target, is_assigned) = history.first()?;
         let ledger_wins = repository.is_own_model()
-            || sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
+            || sent_ms.get(tag).is_none_or(|ms| *is_assigned && *ms < target.since_ms);
         ledger_wins.then(|| (tag.clone(), target.version.clone()))
     });
     overrides.collect()
@@ -137,7 +138,7 @@ pub(super) fn assign_fallbacks(
     for (tag, mut history) in tag_histories(repository) {
         // Do not fall back past the latest import while a member is unreachable, because that member may have the files that seem to be
         // missing.
-        if lacks_member && history.first().is_some_and(|(_, is_imported)| *is_imported) {
+        if lacks_member && history.first().is_some_and(|(_, is_assigned)| *is_assigned) {
             history.truncate(1);
         }
         let recorded_indices: Vec<_> = history

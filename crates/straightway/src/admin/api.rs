@@ -52,6 +52,7 @@ straightway admin listener
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
 /api/prune            POST a JSON object with names, keep_last or unused_for_ms: plans the removal of old versions
+/api/tags             POST a JSON object with name and tag: points that branch or tag at a kept version
 /api/verify           POST a JSON object with names: checks and mends their replicas; the answer is lines of JSON
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/choices          POST says that models are complete with the files that they have
@@ -148,11 +149,14 @@ async fn route(
         "/api/prune" if request.method() == Method::POST => {
             prune::answer(node, request, &requester).boxed().await
         }
+        "/api/tags" if request.method() == Method::POST => {
+            super::tags::answer(node, request, &requester).boxed().await
+        }
         "/api/verify" if request.method() == Method::POST => {
             verify::answer(node, request).boxed().await
         }
         "/api/purge" | "/api/prune" | "/api/import" | "/api/verify" | "/api/export"
-        | "/api/choices" => Err(Problem::method("POST")),
+        | "/api/choices" | "/api/tags" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request, requester).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,

@@ -33,6 +33,7 @@ mod resolve;
 mod settings;
 mod starting;
 pub mod table;
+mod tags;
 mod ticker;
 mod top;
 mod verify;

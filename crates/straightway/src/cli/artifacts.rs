@@ -11,13 +11,13 @@ use straightway_artifacts::inventory::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::probe::PullClient;
 
-use super::argument_tips;
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::names::fetch_json;
 use super::output::{escape_controls, print_error, print_json, print_line, print_table};
 use super::question::MAX_RESPONSE_BYTES;
+use super::{argument_tips, tag_changes};
 use crate::admin::artifacts::MAX_LIMIT;
 use crate::artifacts::filter::{MirrorPrefixes, NameFilter};
 use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, KeptState};
@@ -234,9 +234,12 @@ pub(super) async fn remove_and_report(
     };
     let is_complete = removal.missing_members.is_empty();
     if global.json {
-        print_json(
-            &json!({ "key": name.to_string(), "removed": true, "versions": removal.removed, "complete": is_complete }),
-        )?;
+        let mut report = json!(removal.kept.tags);
+        report["key"] = name.to_string().into();
+        report["removed"] = true.into();
+        report["versions"] = json!(removal.removed);
+        report["complete"] = is_complete.into();
+        print_json(&report)?;
     } else if !global.quiet {
         let name = [name.to_string()];
         let outcome = if is_complete { "removed" } else { "not completely removed" };
@@ -244,6 +247,7 @@ pub(super) async fn remove_and_report(
             print_line(&format!("{}: {outcome}", escape_controls(version)))?;
         }
     }
+    tag_changes::report(global, &removal.kept.tags);
     Ok(is_complete)
 }
 
@@ -273,7 +277,8 @@ pub(super) async fn remove(
             "warning: a member is away, so parts of {name} may stay under their commits or digests; rm {all_versions} removes all versions"
         );
     }
-    for tag in &removal.removed_tags {
+    // An older node reports only these.
+    for tag in removal.removed_tags.iter().filter(|_| removal.kept.tags.is_empty()) {
         eprintln!(
             "warning: {} has gone with {name}; to give it to another version, import or warm that one again",
             escape_controls(tag)

@@ -42,6 +42,8 @@ mod several;
 mod spans;
 mod stat;
 mod sync;
+mod tag;
+mod tag_changes;
 mod top;
 mod typed_path;
 mod usage_tips;
@@ -104,6 +106,8 @@ enum CliCommand {
     Stat(stat::StatArgs),
     /// Show why a URL is a hit or not, and which setting decides
     Explain(explain::ExplainArgs),
+    /// Point a branch or tag at a kept version of a model or an image, as for a rollback
+    Tag(tag::TagArgs),
     /// Remove objects, or models, images and packages with their files
     Rm(objects::RmArgs),
     /// Remove old versions of models, images and packages, by count or by last pull
@@ -183,6 +187,7 @@ pub fn main() -> ExitCode {
         CliCommand::Stat(stat) => run_client_command(stat.run(&global)),
         CliCommand::Explain(explain) => run_client_command(explain.run(&global)),
         CliCommand::Rm(rm) => run_client_command(rm.run(&global)),
+        CliCommand::Tag(tag) => run_client_command(tag.run(&global)),
         CliCommand::Prune(prune) => run_client_command(prune.run(&global)),
         CliCommand::Purge(purge) => run_client_command(purge.run(&global)),
         CliCommand::Reload(reload) => run_client_command(reload.run(&global)),

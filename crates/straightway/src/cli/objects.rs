@@ -272,6 +272,7 @@ impl RmArgs {
                 question::report_deleted(&kept_names);
                 print_line(&format!("{}: removed", escape_controls(key)))?;
             }
+            super::tag_changes::report(global, &kept_names.tags);
         }
         if has_failed { Err(CommandFailure::Printed) } else { Ok(()) }
     }

@@ -17,7 +17,7 @@ use super::missing::MissingMembers;
 use super::output::{print_json, print_line};
 use super::question::{self, MAX_RESPONSE_BYTES};
 use super::typed_path::path_parser;
-use super::{listeners, names};
+use super::{listeners, names, tag_changes};
 use crate::client::{Client, ClientError};
 use crate::http::purge::SOFT_PURGE_NOTE;
 
@@ -132,6 +132,7 @@ impl PurgeArgs {
                 format!("{purged_count}{or_more} object{plural} purged")
             })?;
         }
+        tag_changes::report(global, &kept_names.tags);
         if purged_count == 0 && is_complete && kept_names.is_empty() {
             report_no_match(global, &input, name)?;
         }

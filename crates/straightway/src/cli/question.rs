@@ -9,6 +9,7 @@ use straightway_artifacts::commands::KeptNames;
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::escape_controls;
+use super::tag_changes;
 use crate::shown::{count_with_noun, redacted_key};
 
 /// Maximum number of bytes read from a node's response to a purge, an object removal or a dry run.
@@ -54,6 +55,7 @@ pub(super) async fn confirm_deletion(
             eprintln!("The kept artifacts have changed in the meantime.");
         }
         print_kept("This would remove", &kept_names);
+        tag_changes::print(&kept_names.tags, true);
         confirm("Continue?")?;
         confirmed_names = kept_names;
         kept_names = preview().await?;

@@ -34,7 +34,12 @@ const TIPS: &[(&str, &str, &str)] = &[
     ),
     ("", "run start up init mirror", "'serve --mirror huggingface' runs a mirror"),
     ("", "save backup bundle", "'export NAME -o FILE' writes a bundle"),
-    ("", "load restore rollback", "'import FILE' stores a bundle"),
+    ("", "load restore", "'import FILE' stores a bundle"),
+    (
+        "",
+        "rollback revert",
+        "'tag NAME@VERSION TAG' rolls one name back, and 'import FILE' a whole bundle",
+    ),
     ("", "log logs audit", "'history' shows past changes, and 'watch --requests' shows requests"),
     (
         "",

@@ -198,7 +198,7 @@ async fn remove(
         purge::purge(node, Purge::Key(key), requester(node, headers, exchange.client_ip())).await?;
     // Report success for an incomplete purge even if nothing was removed, because an unreachable cluster member may have had the object.
     if report["purged"] != 0 || report["complete"] == false {
-        let has_kept = report.get("kept").is_some();
+        let has_kept = report.get("kept").or(report.get("tag_changes")).is_some();
         Ok(if has_kept {
             purge::json_response(&report)
         } else {

@@ -38,6 +38,14 @@ fn only_an_admin_learns_which_team_has_removed_a_model_from_behind_a_proxy() {
     run(&node, &["warm", &model, "--keep", "forever", "--token-file", &admin]);
     let login = format!("Bearer {}", fs::read_to_string(team).unwrap());
     let headers = [("authorization", login.as_str()), ("x-forwarded-for", "192.0.2.7")];
+    let body = format!(r#"{{"name": "{model}@main", "tag": "v1"}}"#);
+    let answer = Client::connect(node.admin).unwrap().request(
+        "POST",
+        "/api/tags",
+        &headers,
+        Some(body.as_bytes()),
+    );
+    assert_eq!(answer.unwrap().status, 403, "only an admin sets tags");
     for status in [200, 404] {
         let mut client = Client::connect(node.admin).unwrap();
         let path = format!("/api/artifacts?name={model}");

@@ -8,6 +8,7 @@ mod made_pages;
 mod months;
 mod records;
 mod removals;
+mod tags;
 
 use crate::origins::releases::{Release, Services, Source};
 use crate::origins::site::Site;

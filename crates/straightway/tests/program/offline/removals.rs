@@ -109,7 +109,7 @@ fn a_tag_does_not_stand_for_all_versions_that_were_imported_under_it() {
     for release in [&old[0], &old[1], &new[1]] {
         site.serves(release);
     }
-    assert!(warning.contains("warning: main has gone"), "{warning}");
+    assert!(warning.contains("warning: main of huggingface:org/demo leads nowhere"), "{warning}");
 }
 
 #[test]
