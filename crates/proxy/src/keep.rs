@@ -115,6 +115,13 @@ impl KeepablePath {
             .is_some_and(|located| matches!(located.resource.form, StorageForm::Document(_)))
     }
 
+    /// Whether a mirror replaces the path's response when the service changes it.
+    pub fn can_change(&self) -> bool {
+        self.located
+            .as_ref()
+            .is_some_and(|located| located.resource.class == FreshnessClass::Revalidate)
+    }
+
     /// Whether the path's route never asks the origin.
     pub fn is_offline(&self) -> bool {
         self.route.settings.offline

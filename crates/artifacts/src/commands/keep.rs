@@ -9,6 +9,7 @@ use straightway_ledger::{
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::redacted;
 use straightway_proxy::transfer::BundleOperator;
 
@@ -93,6 +94,7 @@ impl Artifacts {
                 hold.name
             )));
         }
+        let warnings = Vec::from_iter(index_warning(&holds, &resolved_paths));
         let has_fetched = lease.is_some();
         let mut lease = match lease {
             Some(id) => self.keeps.resume_lease(requester, LeaseId(id)),
@@ -119,7 +121,7 @@ impl Artifacts {
         };
         let outcome = outcome.await;
         lease.end().await;
-        outcome
+        Ok(KeepList { warnings, ..outcome? })
     }
 
     /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved_paths` files. Also returns the keys of the files
@@ -194,13 +196,32 @@ impl Artifacts {
             let clocks_ms = self.ledger.member_clocks_ms().await;
             time_ms = clocks_ms.get(clocks_ms.len() / 2).copied().unwrap_or(time_ms);
         }
-        lease.commit(time_ms, additions.into_command()).await?;
+        let command = additions.into_command();
+        let tags = self.ledger.read().tag_changes(&command);
+        lease.commit(time_ms, command).await?;
         self.keeps.update_shortages().await;
         let keeps = new_keeps.into_iter().filter_map(|(name, shortage)| {
             Some(KeepSummary { shortage, ..self.keeps.find(&name)? })
         });
-        Ok(KeepList { keeps: keeps.collect() })
+        Ok(KeepList { keeps: keeps.collect(), tags, warnings: Vec::new() })
     }
+}
+
+/// Warns of kept paths whose content the service can replace. A version needs no warning, because its record outlasts its index.
+fn index_warning(holds: &[NewHold], resolved_paths: &[ResolvedPaths]) -> Option<String> {
+    let mut changing = holds.iter().zip(resolved_paths).filter(|(hold, paths)| {
+        hold.name.parse::<ArtifactName>().is_err()
+            && paths.requested_paths.iter().any(KeepablePath::can_change)
+    });
+    let (first, _) = changing.next()?;
+    let others = match changing.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "{}{others} can change, because a kept index or branch still follows the service; keep the files that you need too, and pin their versions in your clients",
+        first.name
+    ))
 }
 
 /// Finds a version in `additions` that a concurrent `rm` removed while this command was running. The command's `lease` preserves the files

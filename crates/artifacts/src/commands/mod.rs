@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `import.rs` | `import` |
 //! | `keep.rs` | `POST /api/keeps`, and the commit of each command that adds files |
+//! | `choices.rs` | the files that are kept for a branch or tag |
 //! | `records.rs` | the records of stored versions, and `POST /api/choices` |
 //! | `chores.rs` | the changes that a node makes by itself |
 //! | `purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
@@ -17,6 +18,7 @@
 //! | `card.rs` | the licence and the task of a model, for the dashboard |
 //! | `names.rs` | the names that commands take |
 mod card;
+mod choices;
 mod chores;
 mod confirm;
 mod export;

@@ -1,6 +1,12 @@
 //! The request and response types of `/api/keeps`, the API that protects files from eviction. [`Keeps`](super::Keeps) uses the same types
 //! inside the node.
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
+
+use httpdate::fmt_http_date;
 use serde::{Deserialize, Serialize};
+use straightway_ledger::TagChanges;
 use straightway_mirrors::bundle::MAX_VERSION_FILES;
 
 pub use crate::cluster::{KeepLoss, ReplicaShortage};
@@ -14,6 +20,8 @@ const MAX_NAME_BYTES: usize = 2000;
 const MAX_PATH_BYTES: usize = 8192;
 /// Maximum length of a `Host` value (RFC 1035 §2.3.4), including the port.
 const MAX_HOST_BYTES: usize = 260;
+/// The latest time that can be formatted as an HTTP date (the end of the year 9999), in milliseconds since the Unix epoch.
+const MAX_DATE_MS: u64 = 253_402_300_799_000;
 
 /// The body of `POST /api/keeps`, which creates keeps: named sets of files protected from eviction. All keeps are created atomically, and
 /// the response is a [`KeepList`].
@@ -108,6 +116,19 @@ pub struct WantedFile {
 pub struct KeepList {
     /// The keeps. `POST` returns them in request order, and a listing sorts them by name.
     pub keeps: Vec<KeepSummary>,
+    /// The branches and tags that the request has moved or removed.
+    #[serde(flatten)]
+    pub tags: TagChanges,
+    /// Warnings for the operator about the created keeps.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// When a keep ends. It is displayed as `forever` or `until DATE`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct KeepEnd {
+    /// The time in milliseconds since the Unix epoch. `None` means never.
+    pub until_ms: Option<u64>,
 }
 
 /// A summary of one keep: a version or path that is protected from eviction.
@@ -139,6 +160,25 @@ pub struct HoldSummary {
     pub until_ms: Option<u64>,
 }
 
+impl KeepList {
+    /// When the first of the keeps ends. `None` if there are no keeps.
+    pub fn earliest_end(&self) -> Option<KeepEnd> {
+        let until_ms = self.keeps.iter().filter_map(|keep| keep.kept_until_ms).min();
+        (!self.keeps.is_empty()).then_some(KeepEnd { until_ms })
+    }
+}
+
+impl fmt::Display for KeepEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(ms) = self.until_ms else { return f.write_str("forever") };
+        write!(
+            f,
+            "until {}",
+            fmt_http_date(UNIX_EPOCH + Duration::from_millis(ms.min(MAX_DATE_MS)))
+        )
+    }
+}
+
 impl KeepSummary {
     /// Returns a warning for the operator if the keep has too few replicas.
     pub fn warning(&self) -> Option<String> {
@@ -157,6 +197,28 @@ pub struct ChoiceRequest {
     pub host: String,
     /// The model versions, named by commit, that should count as complete with the files that are stored now.
     pub names: Vec<String>,
+}
+
+/// The query of `GET /api/choices`, which lists the [files that are kept](KeptChoice) for a branch or tag.
+#[derive(Debug, Default)]
+pub struct ChoiceQuery {
+    /// The model or image, with its branch or tag unless that is the default.
+    pub name: String,
+    /// The `Host` header with which clients reach the mirror.
+    pub host: String,
+    /// The path of the mirror. If it is empty, the default path of its kind.
+    pub path: String,
+}
+
+/// The files that were chosen of a kept version.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct KeptChoice {
+    /// The commit or digest.
+    pub version: String,
+    /// The names of a model's files, or the digests of an image's blobs.
+    pub files: BTreeSet<String>,
+    /// Whether this is a model with all its files.
+    pub whole: bool,
 }
 
 impl KeepRequest {

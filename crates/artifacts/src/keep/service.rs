@@ -18,7 +18,7 @@ use super::lease::{CommandLease, LocalLeases};
 use super::losses::KnownLosses;
 use super::members::MemberCaches;
 use super::messages::{KeepList, KeepLoss, KeepSummary, ReplicaShortage};
-use super::names::holds_released_by;
+use super::names::{holds_released_by, tag_in};
 use super::records::RecordCache;
 use super::replicas::{Replicator, StemShortages};
 use super::scrub::Scrubber;
@@ -150,7 +150,7 @@ impl Keeps {
         for keep in &mut keeps {
             keep.shortage = shortages.get(&keep.name).copied();
         }
-        KeepList { keeps }
+        KeepList { keeps, ..KeepList::default() }
     }
 
     /// Returns a summary of the kept version or path with exactly this name. The `shortage` field is not filled in.
@@ -179,7 +179,7 @@ impl Keeps {
             if lock.is_none() {
                 self.hand_over_holds(name).await?;
             }
-            let (selectors, keeps) = {
+            let (selectors, released) = {
                 let ledger = self.ledger.read();
                 let selectors = holds_released_by(&ledger, &redacted(name), lock);
                 let ids: BTreeSet<_> = selectors
@@ -187,7 +187,11 @@ impl Keeps {
                     .map(|(HoldSelector::Item(id) | HoldSelector::One(id, _))| id)
                     .collect();
                 let keeps = summaries(ids.into_iter().filter_map(|id| ledger.item(id)));
-                (selectors, keeps)
+                let mut tags = ledger.tag_changes(&Command::Release(selectors.clone()));
+                if let Some(tag) = name.parse().ok().as_ref().and_then(tag_in) {
+                    tags.expect_removal(tag);
+                }
+                (selectors, KeepList { keeps, tags, warnings: Vec::new() })
             };
             if !selectors.is_empty() {
                 self.ledger
@@ -200,7 +204,7 @@ impl Keeps {
                     self.ledger.confirm().await;
                 }
             }
-            Ok(KeepList { keeps })
+            Ok(released)
         })
     }
 }

@@ -9,6 +9,7 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::image::{SIGNATURE_ENDINGS, referrers_tag};
 use straightway_mirrors::{ArtifactName, ImageManifest};
 
+use super::carry_over;
 use super::error::WarmError;
 use super::listing::{FetchedDocument, TargetLister, WantedResponse};
 use super::platform::{Platform, choose_manifests};
@@ -26,10 +27,10 @@ pub(super) async fn list(
     let reference = name.version.clone().unwrap_or_else(|| "latest".into());
     let top_manifest = fetch_top_manifest(lister, name, &reference).await?;
     let repository = format!("{}{}", lister.mirror_path, name.repository);
-    let options = lister.options;
-    let host_platforms = [Platform::host()];
-    let platforms =
-        if options.platforms.is_empty() { &host_platforms } else { &options.platforms[..] };
+    let mut platforms = lister.options.platforms.clone();
+    if platforms.is_empty() {
+        platforms.push(Platform::host());
+    }
     let header_digest = header_str(&top_manifest.headers, "docker-content-digest");
     let known_digest = Some(&*reference).filter(|reference| is_digest(reference)).or(header_digest);
     let version = known_digest.map_or_else(|| sha256(&top_manifest.bytes), str::to_owned);
@@ -71,12 +72,16 @@ pub(super) async fn list(
         if !manifest.has_manifest_fields() {
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }
+        if digest == version && (has_digests || manifest.manifests.is_some()) {
+            carry_over::add_platforms(lister, &repository, &version, &manifest, &mut platforms)
+                .await?;
+        }
         if let Some(children) = &manifest.manifests {
             let selected_digests = if attachments.contains(&digest) {
                 attachments.extend(children.iter().map(|part| part.digest.clone()));
                 Ok(children.iter().map(|part| part.digest.clone()).collect())
             } else {
-                choose_manifests(children, platforms)
+                choose_manifests(children, &platforms)
             };
             child_digests.extend(children.iter().map(|part| part.digest.clone()));
             pending.extend(selected_digests.map_err(|reason| WarmError::unusable(&path, reason))?);

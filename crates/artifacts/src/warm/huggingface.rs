@@ -4,6 +4,7 @@ use serde::Deserialize;
 use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest};
 
+use super::carry_over;
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
 use super::requests::{ClientRequest, next_link};
@@ -51,7 +52,13 @@ pub(super) async fn list(
     let entries =
         fetch_entries(lister, format!("{mirror_path}{}", repository.list_path(&commit))).await?;
     let files_path = repository.files_path();
-    for entry in selection.choose(&name.to_string(), entries, |entry| &entry.path)? {
+    let mut chosen =
+        selection
+            .choose(&name.to_string(), entries.iter().collect(), |entry: &&Entry| &entry.path)?;
+    let offered = entries.iter().map(|entry| entry.path.as_str()).collect();
+    let carried = carry_over::files(lister, &commit, &offered, selection);
+    chosen.extend(entries.iter().filter(|entry| carried.contains(&entry.path)));
+    for entry in chosen {
         let request_for = |revision: &str| {
             lister.build_get(format!(
                 "{mirror_path}{files_path}{revision}/{}",

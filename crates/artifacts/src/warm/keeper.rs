@@ -4,7 +4,9 @@ use futures_util::future::BoxFuture;
 
 use super::error::WarmError;
 use crate::error::KeepError;
-use crate::keep::messages::{KeepList, KeepRequest, LeaseRequest, LeaseResponse};
+use crate::keep::messages::{
+    ChoiceQuery, KeepList, KeepRequest, KeptChoice, LeaseRequest, LeaseResponse,
+};
 
 /// How long `warm` protects the files from eviction, as given by `--keep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +35,9 @@ pub trait Keeper: Send + Sync {
 
     /// Releases a lease on a best-effort basis. Errors are ignored.
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()>;
+
+    /// Lists the files that are kept for a branch or tag.
+    fn choices(&self, query: ChoiceQuery) -> BoxFuture<'_, Result<Vec<KeptChoice>, WarmError>>;
 
     /// Lists all keeps.
     fn all(&self) -> KeepListFuture<'_>;

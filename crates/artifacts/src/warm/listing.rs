@@ -10,6 +10,7 @@ use super::platform::Platform;
 use super::requests::{ClientRequest, ResponseSummary, WarmClient};
 use super::retry::RetryState;
 use super::selection::FileSelection;
+use crate::keep::messages::KeptChoice;
 use crate::lock::WheelGap;
 
 /// Maximum size in bytes of a file listing or manifest. It equals a mirror's limit for the page of a package.
@@ -24,6 +25,8 @@ pub struct WarmOptions {
     pub selection: FileSelection,
     /// Whether to also warm the repositories that models depend on, such as base models. File filters do not apply to these dependencies.
     pub with_needed: bool,
+    /// Whether the keep of a branch or tag ignores the files and platforms that are kept of its last version.
+    pub skips_carry_over: bool,
     /// Overrides the Hugging Face mirror path that the node reports. Ends with a slash.
     pub huggingface_path: Option<String>,
     /// Paths of Python indexes on the node, each with a trailing slash. Packages from a lock file use them in addition to the default
@@ -74,6 +77,10 @@ pub(super) struct TargetLister<'a> {
     /// The path of the mirror, which ends with a slash.
     pub(super) mirror_path: &'a str,
     pub(super) login: Option<&'a HeaderValue>,
+    /// The files that are kept for the target's branch or tag so far.
+    pub(super) kept_choices: &'a [KeptChoice],
+    /// Warnings for the user, worded to follow the target's name.
+    pub(super) warnings: Vec<String>,
     pub(super) wanted_responses: Vec<WantedResponse>,
     /// The first error that occurred while fetching an optional document.
     pub(super) optional_error: Option<WarmError>,

@@ -3,6 +3,7 @@
 //! It sends the same requests as the real clients, over a [`Transport`]: HTTP for the command, or in-process calls when a node warms
 //! itself. [`WarmRun`] runs the steps.
 mod bucket;
+mod carry_over;
 mod docker;
 mod error;
 mod huggingface;

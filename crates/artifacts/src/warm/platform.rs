@@ -8,7 +8,7 @@ use crate::lock::{PythonVersion, TargetMachine};
 
 /// A value of `--platform`. An empty `os` stands for all platforms.
 #[derive(Debug, Clone, Default)]
-pub struct Platform(ImagePlatform);
+pub struct Platform(pub(super) ImagePlatform);
 
 impl FromStr for Platform {
     type Err = String;
@@ -76,7 +76,7 @@ impl Platform {
     }
 
     /// Whether this `--platform` value matches a manifest's platform, `offered`. A manifest without a variant matches every variant.
-    fn includes(&self, offered: &ImagePlatform) -> bool {
+    pub(super) fn includes(&self, offered: &ImagePlatform) -> bool {
         let Self(requested) = self;
         let variants = requested
             .variant

@@ -61,10 +61,13 @@ impl FileSelection {
         Err(WarmError::unusable(name, reason))
     }
 
-    fn matches(&self, path: &str) -> bool {
-        let matches =
-            |patterns: &[FilePattern]| patterns.iter().any(|pattern| pattern.0.matches(path));
-        (self.include.is_empty() || matches(&self.include)) && !matches(&self.exclude)
+    pub(super) fn matches(&self, path: &str) -> bool {
+        let is_included = self.include.iter().any(|pattern| pattern.0.matches(path));
+        (self.include.is_empty() || is_included) && !self.excludes(path)
+    }
+
+    pub(super) fn excludes(&self, path: &str) -> bool {
+        self.exclude.iter().any(|pattern| pattern.0.matches(path))
     }
 }
 

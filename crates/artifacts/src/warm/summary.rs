@@ -1,17 +1,13 @@
 //! [`WarmSummary`]: the result of a warming.
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::{Duration, UNIX_EPOCH};
 
-use httpdate::fmt_http_date;
 use serde::Serialize;
+use straightway_ledger::TagChanges;
 
 use super::error::display_path;
-use crate::keep::messages::KeepSummary;
+use crate::keep::messages::{KeepEnd, KeepSummary};
 use crate::units::human_bytes;
-
-/// The latest time that can be formatted as an HTTP date (the end of the year 9999), in milliseconds since the Unix epoch.
-const MAX_DATE_MS: u64 = 253_402_300_799_000;
 
 /// The result of a `warm` run, as printed by `--json`. The file counts exclude listings and manifests.
 #[derive(Debug, Default, Serialize)]
@@ -29,6 +25,9 @@ pub struct WarmSummary {
     /// The artifacts in `released` that stay protected from eviction, because another tag, lock file or bundle also keeps them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) still_kept: BTreeSet<String>,
+    /// The branches and tags that the run has moved or removed.
+    #[serde(flatten)]
+    pub tags: TagChanges,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -46,14 +45,8 @@ impl WarmSummary {
     /// Formats one output line for each keep (eviction exemption) that was created or released.
     pub fn keep_lines(&self) -> impl Iterator<Item = String> {
         let kept_lines = self.kept.iter().flatten().map(|keep| {
-            let expiry = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));
-            let until_text =
-                keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(expiry(ms))));
-            format!(
-                "{} is kept {}",
-                display_path(&keep.name),
-                until_text.as_deref().unwrap_or("forever")
-            )
+            let end = KeepEnd { until_ms: keep.kept_until_ms };
+            format!("{} is kept {end}", display_path(&keep.name))
         });
         let released_lines = self.released.iter().flatten().map(|keep| {
             let is_still_kept = self.still_kept.contains(&keep.name);

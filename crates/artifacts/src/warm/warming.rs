@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
+use straightway_ledger::TagChanges;
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordKind;
 use straightway_proxy::explain::CheckReport;
@@ -20,6 +21,7 @@ use straightway_proxy::explain::CheckReport;
 use self::item::WarmItem;
 use self::keeping::KeepLease;
 use super::error::WarmError;
+use super::keeper::Keeper;
 use super::listing::{TargetLister, WantedResponse, WarmOptions};
 use super::observer::WarmObserver;
 use super::requests::{CacheOutcome, ClientRequest, WarmClient};
@@ -30,7 +32,7 @@ use super::summary::WarmSummary;
 use super::target::WarmTarget;
 use super::transport::Transport;
 use super::{bucket, docker, huggingface, npm, pypi};
-use crate::keep::messages::{ChoiceRequest, KeepSummary};
+use crate::keep::messages::{ChoiceQuery, ChoiceRequest, KeepSummary, KeptChoice};
 use crate::lock::WheelGap;
 use crate::needs::ModelDependency;
 
@@ -51,6 +53,7 @@ pub struct WarmRun<'a> {
     created_keeps: Option<Vec<KeepSummary>>,
     released_keeps: Option<Vec<KeepSummary>>,
     still_kept: Vec<String>,
+    tags: TagChanges,
 }
 
 struct TargetState {
@@ -60,6 +63,7 @@ struct TargetState {
     /// True if the user named this target, and false if it was added as a dependency of another target.
     is_explicit: bool,
     dependencies: Vec<ModelDependency>,
+    kept_choices: Vec<KeptChoice>,
     has_failed: AtomicBool,
     /// Whether the target was abandoned after an error, so that no more requests are sent for it.
     is_abandoned: AtomicBool,
@@ -91,6 +95,7 @@ impl<'a> WarmRun<'a> {
             created_keeps: None,
             released_keeps: None,
             still_kept: Vec::new(),
+            tags: TagChanges::default(),
         }
     }
 
@@ -98,14 +103,15 @@ impl<'a> WarmRun<'a> {
     #[inline(never)]
     pub fn run(&mut self) -> BoxFuture<'_, Result<(), WarmError>> {
         Box::pin(async move {
-            self.prepare(false).await?;
+            self.prepare(None).await?;
             self.fetch(None).await
         })
     }
 
     /// Lists the files of all targets and determines their sizes. Only metadata, such as listings and manifests, is cached at this stage.
-    async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
-        self.list().await?;
+    async fn prepare(&mut self, keeper: Option<&dyn Keeper>) -> Result<(), WarmError> {
+        let is_for_keep = keeper.is_some();
+        self.list(keeper.filter(|_| !self.options.skips_carry_over)).await?;
         if is_for_keep {
             self.check_keep_size()?;
         }
@@ -187,6 +193,7 @@ impl<'a> WarmRun<'a> {
         WarmSummary {
             kept: self.created_keeps.clone(),
             released: self.released_keeps.clone(),
+            tags: self.tags.clone(),
             ..summary
         }
     }
@@ -227,15 +234,21 @@ impl<'a> WarmRun<'a> {
         self.fail(&(0..self.targets.len()).collect::<Vec<_>>(), error, true);
     }
 
-    async fn list(&mut self) -> Result<(), WarmError> {
+    /// Lists the files of all targets, with those that `keeper` keeps for their branches and tags.
+    async fn list(&mut self, keeper: Option<&dyn Keeper>) -> Result<(), WarmError> {
         let mut mirror_paths = HashMap::new();
         mirror_paths
             .extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));
         for index in 0..self.targets.len() {
-            if let Some(kind) = self.targets[index].target.name().map(|name| name.kind)
-                && !mirror_paths.contains_key(kind.about().name)
-            {
+            let Some(name) = self.targets[index].target.name() else { continue };
+            let kind = name.kind;
+            if !mirror_paths.contains_key(kind.about().name) {
                 mirror_paths.insert(kind.about().name, self.requests.mirror_path(kind).await?);
+            }
+            if let Some(keeper) = keeper.filter(|_| kind.has_blobs()) {
+                let path = mirror_paths[kind.about().name].clone();
+                let query = ChoiceQuery { name: name.to_string(), host: self.host(), path };
+                self.targets[index].kept_choices = keeper.choices(query).await?;
             }
         }
         self.list_targets(0..self.targets.len(), &mirror_paths).await?;
@@ -283,7 +296,7 @@ impl<'a> WarmRun<'a> {
     /// which a Python wheel is missing.
     async fn list_one(
         &self,
-        TargetState { target, is_explicit, .. }: &TargetState,
+        TargetState { target, is_explicit, kept_choices, .. }: &TargetState,
         mirror_paths: &HashMap<&'static str, String>,
     ) -> Result<(Option<ArtifactName>, Vec<WantedResponse>, Option<WheelGap>), WarmError> {
         let requests = self.requests;
@@ -323,6 +336,8 @@ impl<'a> WarmRun<'a> {
             options,
             mirror_path,
             login,
+            kept_choices,
+            warnings: Vec::new(),
             wanted_responses: Vec::new(),
             optional_error: None,
             wheel_gap: None,
@@ -338,6 +353,9 @@ impl<'a> WarmRun<'a> {
             RecordKind::PyPi => pypi::list(&mut lister, &name, locked_package).await?,
             RecordKind::Npm => npm::list(&mut lister, &name, locked_package).await?,
         });
+        for warning in &lister.warnings {
+            self.observer.warn(&format!("{target} {warning}"));
+        }
         if let Some(error) = lister.optional_error {
             self.observer
                 .warn(&format!("{target} may lack signatures or other details, because {error}"));
@@ -508,6 +526,7 @@ impl TargetState {
             resolved_name: None,
             is_explicit: true,
             dependencies: Vec::new(),
+            kept_choices: Vec::new(),
             has_failed: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
         }

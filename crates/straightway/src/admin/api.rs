@@ -55,7 +55,7 @@ straightway admin listener
 /api/tags             POST a JSON object with name and tag: points that branch or tag at a kept version
 /api/verify           POST a JSON object with names: checks and mends their replicas; the answer is lines of JSON
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
-/api/choices          POST says that models are complete with the files that they have
+/api/choices          POST says that models are complete with the files that they have; GET with ?name= lists the kept files of a branch
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
 /api/leases           POST protects paths for five minutes while a client fetches them; DELETE with ?lease= ends that
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
@@ -134,6 +134,10 @@ async fn route(
         "/api/choices" if request.method() == Method::POST => {
             super::keeps::answer_choices(node, request, &requester).await
         }
+        "/api/choices" if request.method() == Method::GET => {
+            super::keeps::list_choices(node, request).await
+        }
+        "/api/choices" => Err(Problem::method("GET, POST")),
         "/api/confirm" => super::confirm::answer(node, request).await,
         "/api/keeps" => super::keeps::answer(node, request, &requester).await,
         "/api/leases" => super::keeps::answer_leases(node, request, &requester).await,
@@ -156,7 +160,7 @@ async fn route(
             verify::answer(node, request).boxed().await
         }
         "/api/purge" | "/api/prune" | "/api/import" | "/api/verify" | "/api/export"
-        | "/api/choices" | "/api/tags" => Err(Problem::method("POST")),
+        | "/api/tags" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request, requester).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,

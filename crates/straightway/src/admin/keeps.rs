@@ -8,7 +8,7 @@ use hyper::body::{Body as _, Incoming};
 use serde::de::DeserializeOwned;
 use straightway_artifacts::Requester;
 use straightway_artifacts::keep::messages::{
-    ChoiceRequest, KeepRequest, LeaseRequest, MAX_REQUEST_BYTES,
+    ChoiceQuery, ChoiceRequest, KeepRequest, LeaseRequest, MAX_REQUEST_BYTES,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::transfer::BundleOperator;
@@ -123,6 +123,24 @@ async fn read_paths<T: DeserializeOwned>(
         |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
     let (permit, body) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(timeout_error)?;
     Ok((permit, body?))
+}
+
+/// Handles `GET /api/choices`, which lists the files that are kept for a branch or tag.
+pub(super) async fn list_choices(
+    node: &NodeState,
+    request: Request<Incoming>,
+) -> Result<Response<AdminBody>, Problem> {
+    authorize(node, request.headers(), GuardedAction::Purge)?;
+    let mut query = ChoiceQuery::default();
+    for parameter in parameters(request.uri().query().unwrap_or_default()) {
+        match parameter? {
+            ("name", value) => query.name = value,
+            ("host", value) => query.host = value,
+            ("path", value) => query.path = value,
+            (other, _) => return Err(unknown_parameter(other, "name, host and path")),
+        }
+    }
+    json_response(&with_keepalive(request.extensions(), node.artifacts.kept_choices(query)).await?)
 }
 
 /// Handles `POST /api/choices`. For each named model, records that the operator wants only the files that are stored now. The model then

@@ -8,7 +8,9 @@ use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use straightway_artifacts::Requester;
 use straightway_artifacts::keep::Keeps;
-use straightway_artifacts::keep::messages::{KeepRequest, LeaseRequest, LeaseResponse};
+use straightway_artifacts::keep::messages::{
+    ChoiceQuery, KeepRequest, KeptChoice, LeaseRequest, LeaseResponse,
+};
 use straightway_artifacts::warm::{
     KeepListFuture, Keeper, NodeReply, Transport, WarmError, display_path,
 };
@@ -143,6 +145,10 @@ impl Keeper for InProcessTransport {
 
     fn end_lease(&self, lease_id: u64) -> BoxFuture<'_, ()> {
         self.keeps.end_lease(lease_id, &self.requester)
+    }
+
+    fn choices(&self, query: ChoiceQuery) -> BoxFuture<'_, Result<Vec<KeptChoice>, WarmError>> {
+        Box::pin(async move { Ok(self.node.artifacts.kept_choices(query).await?) })
     }
 
     fn all(&self) -> KeepListFuture<'_> {

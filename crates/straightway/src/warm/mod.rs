@@ -5,4 +5,4 @@ mod time;
 
 pub(crate) use in_process::InProcessTransport;
 pub(crate) use remote::HttpTransport;
-pub(crate) use time::parse_keep_time;
+pub(crate) use time::{minutes_warning, parse_keep_time};

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use straightway_artifacts::keep::messages::{
-    ChoiceRequest, KeepRequest, LeaseRequest, LeaseResponse,
+    ChoiceQuery, ChoiceRequest, KeepRequest, KeptChoice, LeaseRequest, LeaseResponse,
 };
 use straightway_artifacts::warm::{
     KeepListFuture, Keeper, NodeReply, Transport, WarmError, display_path,
@@ -110,6 +110,21 @@ impl Keeper for HttpTransport {
             )
             .map(drop),
         )
+    }
+
+    fn choices(&self, query: ChoiceQuery) -> BoxFuture<'_, Result<Vec<KeptChoice>, WarmError>> {
+        let [name, host, path] = [&query.name, &query.host, &query.path]
+            .map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        let target = format!("/api/choices?name={name}&host={host}&path={path}");
+        Box::pin(request_json(&self.0, Method::GET, target, None).map(|result| match result {
+            // A node of an earlier release takes only `POST` there.
+            Err(WarmError::AdminUnreachable(cause))
+                if matches!(cause.downcast_ref(), Some(ClientError::Refused { .. })) =>
+            {
+                Ok(Vec::new())
+            }
+            result => result,
+        }))
     }
 
     fn all(&self) -> KeepListFuture<'_> {

@@ -18,6 +18,15 @@ pub(crate) fn parse_keep_time(text: &str) -> Result<KeepDuration, String> {
     }
 }
 
+/// Warns of a valid time such as `6m`, by which the user may mean months.
+pub(crate) fn minutes_warning(text: &str) -> Option<String> {
+    let number = trim_space_and_bom(text).strip_suffix('m')?.trim_end();
+    let days = 30.0 * number.parse::<f64>().ok().filter(|months| *months > 0.0)?;
+    Some(format!(
+        "--keep {number}m means minutes, not months; write {days:.0}d for months, or {number}min to avoid this warning"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

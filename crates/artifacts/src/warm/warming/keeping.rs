@@ -15,7 +15,7 @@ use super::needed::dependency_owner;
 use super::{WarmItem, WarmRun};
 use crate::keep::RENEWAL_INTERVAL;
 use crate::keep::messages::{
-    KeepRequest, KeepSummary, LeaseRequest, MAX_REQUEST_BYTES, WantedFile, WantedKeep,
+    KeepList, KeepRequest, KeepSummary, LeaseRequest, MAX_REQUEST_BYTES, WantedFile, WantedKeep,
 };
 use crate::warm::error::{WarmError, display_path};
 use crate::warm::keeper::{KeepDuration, Keeper};
@@ -49,7 +49,7 @@ impl WarmRun<'_> {
                 KeepDuration::Millis(ms) => Some(ms),
                 KeepDuration::Forever => None,
             };
-            self.prepare(true).await?;
+            self.prepare(Some(keeper)).await?;
             if self.select_items(|_| true).is_empty() {
                 return Ok(());
             }
@@ -147,12 +147,14 @@ impl WarmRun<'_> {
         }
         let keeps = if self.options.with_needed { self.with_owners(&keeps) } else { keeps };
         let request = KeepRequest { host: self.host(), keeps, lease: *lease.id.lock() };
-        let mut created_keeps = lease.keeper.make(request).await?.keeps;
+        let KeepList { keeps: mut created_keeps, tags, warnings } =
+            lease.keeper.make(request).await?;
+        self.tags = tags;
         // Remove duplicates. Targets that resolve to the same version, such as a branch and its commit, share one keep and get identical
         // summaries.
         created_keeps.sort_by(|keep, other| keep.name.cmp(&other.name));
         created_keeps.dedup_by(|keep, other| keep.name == other.name);
-        for warning in created_keeps.iter().filter_map(KeepSummary::warning) {
+        for warning in created_keeps.iter().filter_map(KeepSummary::warning).chain(warnings) {
             self.observer.warn(&warning);
         }
         self.created_keeps = Some(created_keeps);
@@ -197,11 +199,15 @@ impl WarmRun<'_> {
         let mut unkept_targets = Vec::new();
         for (index, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
-            let mut ended_keeps = keeper.end(&name, lock_of(&state.target)).await?.keeps;
+            let KeepList { keeps: mut ended_keeps, tags, .. } =
+                keeper.end(&name, lock_of(&state.target)).await?;
+            self.tags.merge(tags);
             if let Some(owner) =
                 dependency_owner(&state.target).filter(|_| self.options.with_needed)
             {
-                ended_keeps.extend(keeper.end(&owner, None).await?.keeps);
+                let needed = keeper.end(&owner, None).await?;
+                ended_keeps.extend(needed.keeps);
+                self.tags.merge(needed.tags);
             }
             let has_name =
                 |keep: &KeepSummary| keep.name == name || keep.typed_names.contains(&name);

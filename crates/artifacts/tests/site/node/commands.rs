@@ -14,7 +14,7 @@ use straightway_artifacts::commands::{
     ExportRequest, ImportRequest, PruneReport, PruneRequest, VerifyProgress, VerifyReport,
 };
 use straightway_artifacts::keep::messages::{
-    KeepRequest, KeepSummary, LeaseRequest, LeaseResponse,
+    ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
 };
 use straightway_artifacts::lock::LockFormat;
 use straightway_artifacts::warm::{
@@ -407,6 +407,10 @@ impl Keeper for Node {
 
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
         Box::pin(self.artifacts.keeps.end_lease(lease, &REQUESTER))
+    }
+
+    fn choices(&self, query: ChoiceQuery) -> BoxFuture<'_, Result<Vec<KeptChoice>, WarmError>> {
+        Box::pin(async move { Ok(self.artifacts.kept_choices(query).await?) })
     }
 
     fn all(&self) -> KeepListFuture<'_> {

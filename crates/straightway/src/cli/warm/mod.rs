@@ -21,7 +21,7 @@ use super::typed_path::path_parser;
 use crate::config::options::ConfigError;
 use crate::config::units::{duration, trim_space_and_bom};
 use crate::shown::escape_json_controls;
-use crate::warm::{HttpTransport, parse_keep_time};
+use crate::warm::{HttpTransport, minutes_warning, parse_keep_time};
 
 /// Arguments of `warm`.
 #[derive(Debug, Args)]
@@ -35,8 +35,11 @@ pub(super) struct WarmArgs {
     #[command(flatten)]
     files: ListFiles,
     /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
-    #[arg(long, value_name = "TIME|forever|0", value_parser = parse_keep_time)]
-    keep: Option<KeepDuration>,
+    #[arg(long, value_name = "TIME|forever|0", value_parser = KeepFlag::parse)]
+    keep: Option<KeepFlag>,
+    /// Keep the new version of a branch or tag without the files and platforms that were chosen for it before
+    #[arg(long, requires = "keep")]
+    no_carry_over: bool,
     /// Only the files of models, Python releases and buckets that match this pattern, such as '*.safetensors'; repeatable
     #[arg(long, value_name = "GLOB")]
     include: Vec<FilePattern>,
@@ -71,6 +74,19 @@ pub(super) struct WarmArgs {
     token_file: Option<PathBuf>,
 }
 
+/// The value of `--keep`.
+#[derive(Debug, Clone)]
+struct KeepFlag {
+    time: KeepDuration,
+    warning: Option<String>,
+}
+
+impl KeepFlag {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self { time: parse_keep_time(text)?, warning: minutes_warning(text) })
+    }
+}
+
 /// Shows the progress, warnings and failures of a `warm` run on the terminal.
 struct TerminalReporter<'a> {
     global: &'a GlobalOptions,
@@ -89,16 +105,16 @@ impl WarmArgs {
         targets.extend(file_targets);
         targets.extend(lock.packages.into_iter().map(Box::new).map(WarmTarget::Locked));
         let options = self.options(&targets, &client)?;
-        let keep_options = match self.keep {
-            Some(keep_time) => Some((
+        let keep_options = match &self.keep {
+            Some(keep) => Some((
                 HttpTransport(listeners::admin_client(global, self.token_file.as_ref()).await?),
-                keep_time,
+                keep.time,
             )),
             None => None,
         };
         let terminal =
             TerminalReporter { global, bar: TransferBar::new("listing", global.quiet).into() };
-        for text in &lock.warnings {
+        for text in lock.warnings.iter().chain(self.keep.iter().flat_map(|keep| &keep.warning)) {
             terminal.warn(text);
         }
         let mut warming = WarmRun::new(&client, targets, &options, &terminal);
@@ -127,6 +143,13 @@ impl WarmArgs {
         }
         let summary = warming.summary();
         if global.json {
+            for line in summary.tags.warning_lines() {
+                terminal.warn(line.trim_start_matches("warning: "));
+            }
+        } else {
+            super::tag_changes::report(global, &summary.tags);
+        }
+        if global.json {
             print_json(&summary)?;
         } else if !global.quiet {
             summary.keep_lines().try_for_each(|line| print_line(&escape_controls(&line)))?;
@@ -147,7 +170,9 @@ impl WarmArgs {
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
         let key = if self.include.is_empty() { "--exclude" } else { "--include" };
-        if !selection.is_everything() && self.keep == Some(KeepDuration::Release) {
+        if !selection.is_everything()
+            && self.keep.as_ref().is_some_and(|keep| keep.time == KeepDuration::Release)
+        {
             let message = "--keep 0 releases a version with all its files; leave the patterns out";
             return Err(ConfigError::Value { key, message: message.into() });
         }
@@ -171,6 +196,7 @@ impl WarmArgs {
             platforms: self.files.platform.clone(),
             selection,
             with_needed: self.with_needed,
+            skips_carry_over: self.no_carry_over,
             indexes,
             huggingface_path: self
                 .huggingface_path
@@ -185,7 +211,7 @@ impl WarmArgs {
 }
 
 /// Waits for SIGINT or SIGTERM. Until this future is first polled, those signals terminate the process as usual.
-async fn stop_signal() {
+pub(super) async fn stop_signal() {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {

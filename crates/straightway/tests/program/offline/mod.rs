@@ -2,6 +2,7 @@
 mod answers;
 mod exports;
 mod history;
+mod keeping_again;
 mod ledger;
 mod losses;
 mod made_pages;
