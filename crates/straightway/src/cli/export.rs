@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -22,6 +23,7 @@ use super::list_file::ListFiles;
 use super::listeners;
 use super::output::{TransferBar, escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
+use super::warm::stop_signal;
 use crate::artifacts::export_fields::{
     EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
     WARNING_HEADER,
@@ -32,6 +34,8 @@ use crate::shown::count_with_noun;
 
 /// Number of bytes written at a time.
 const WRITE_BYTES: usize = 1 << 20;
+/// The time without a write after which a temporary file that has no lock counts as the leftover of a killed export.
+const LEFTOVER_AGE: Duration = Duration::from_mins(10);
 
 /// Arguments of `export`.
 #[derive(Debug, Args)]
@@ -228,12 +232,17 @@ async fn write_atomically(
 ) -> Result<(), CommandFailure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let (mut file, part_path) = create_part_file(path).await.map_err(write_error(path))?;
-    let write_and_rename = async {
+    let write_and_flush = async {
         copy(response, &mut file, path, bar, listing).await?;
-        file.sync_all().await.map_err(write_error(path))?;
-        Ok(tokio::fs::rename(&part_path, path).await.map_err(write_error(path))?)
+        Ok(file.sync_all().await.map_err(write_error(path))?)
     };
-    let result: Result<(), CommandFailure> = write_and_rename.await;
+    let result: Result<(), CommandFailure> = tokio::select! {
+        biased;
+        () = stop_signal() => Err(CommandFailure::Error("the export was stopped, and has written no bundle".into())),
+        result = write_and_flush => result,
+    };
+    let result =
+        result.and_then(|()| Ok(std::fs::rename(&part_path, path).map_err(write_error(path))?));
     if result.is_err() {
         drop(tokio::fs::remove_file(&part_path).await);
     }
@@ -254,9 +263,27 @@ async fn create_part_file(path: &Path) -> io::Result<(File, PathBuf)> {
             if is_new {
                 drop(tokio::fs::remove_file(&part_path).await);
             }
+            remove_leftovers(path);
             let number = getrandom::u32().unwrap_or_else(|_| std::process::id());
             let part_path = with_suffix(path, &format!(".{number:08x}.part"));
             Ok((File::create_new(&part_path).await?, part_path))
+        }
+    }
+}
+
+/// Removes the files `PATH.NUMBER.part` of killed exports. If such an export was only suspended, it fails to rename its file.
+fn remove_leftovers(path: &Path) {
+    let Ok(entries) = std::fs::read_dir(path.with_file_name(".")) else { return };
+    let prefix = format!("{}.", path.file_name().unwrap_or_default().display());
+    for entry in entries.flatten() {
+        let name = entry.file_name();
+        let number =
+            name.to_str().and_then(|name| name.strip_prefix(&prefix)?.strip_suffix(".part"));
+        let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+        if number.is_some_and(|number| number.len() == 8 && u32::from_str_radix(number, 16).is_ok())
+            && age() > Some(LEFTOVER_AGE)
+        {
+            drop(std::fs::remove_file(entry.path()));
         }
     }
 }
