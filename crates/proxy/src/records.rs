@@ -28,6 +28,10 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether `name` is a locally published ("own") model, which must never be requested from the route's origin.
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool>;
 
+    /// Whether the response with the cache key `key` belongs to a file of the ledger that `route` [owns](crate::Routes::owns_file). Does
+    /// not wait.
+    fn belongs_to_route(&self, key: &str, route: &Route) -> bool;
+
     /// Returns the recorded versions of the repository `name`, across all mirrors of its service type (such as all PyPI mirrors).
     fn records<'a>(
         &'a self,

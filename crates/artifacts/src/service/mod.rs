@@ -226,6 +226,12 @@ impl RecordSource for Artifacts {
         Box::pin(self.ledger.may_be_own_name(&name.repository, is_relevant_mirror))
     }
 
+    fn belongs_to_route(&self, key: &str, route: &Route) -> bool {
+        let routes = self.keeps.routes();
+        let ledger = self.ledger.read();
+        ledger.files_of(key).any(|file| routes.owns_file(route, &file.key, file.host_and_path()))
+    }
+
     fn records<'a>(
         &'a self,
         name: &'a ArtifactName,

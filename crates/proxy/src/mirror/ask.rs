@@ -13,8 +13,7 @@ use http::header::{
     IF_NONE_MATCH, IF_RANGE, RANGE,
 };
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
-use http_body::Body as _;
-use straightway_caching::resolve_reference;
+use straightway_caching::{ResponseDirectives, resolve_reference};
 use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
 use self::digest::PendingLookup;
@@ -173,7 +172,14 @@ impl<'a> MirrorFetch<'a> {
                 .await;
         }
         let head = result.as_ref().map(|response| (response.status(), response.extensions()));
-        if ResponseVerdict::classify(request, head) == ResponseVerdict::Withdrawn {
+        let is_refused = ResponseVerdict::classify(request, head) == ResponseVerdict::Withdrawn;
+        let may_be_login_page = |response: &Response<OriginBody>| {
+            response.status().is_success()
+                && ResponseDirectives::of(response.headers(), &[]).no_store
+        };
+        let ends_proof = mirror_request.is_private()
+            && (is_refused || result.as_ref().is_ok_and(may_be_login_page));
+        if is_refused {
             let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
             if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
                 Box::pin(mirrors.invalidate_other_formats(request)).await;
@@ -181,6 +187,9 @@ impl<'a> MirrorFetch<'a> {
             if mirror_request.is_private() {
                 Box::pin(mirrors.revoke_cached_access(request, mirror_request)).await;
             }
+        }
+        if ends_proof {
+            Box::pin(mirrors.revoke_in_former_scope(request, mirror_request)).await;
         }
         result
     }
@@ -554,17 +563,6 @@ impl<'a> MirrorFetch<'a> {
             return Err(IndexReadError::Outage(head.status(), advisory_headers(head.headers())));
         }
         Ok(())
-    }
-
-    /// Verifies the digest of an empty body immediately. Other bodies are verified before their last byte is delivered, but an empty body
-    /// has no last byte.
-    fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> OriginResult {
-        let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
-        let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
-        if let Some(hasher) = hasher {
-            self.mirrors.bodies.verify(self.request, &hasher)?;
-        }
-        Ok(response)
     }
 }
 

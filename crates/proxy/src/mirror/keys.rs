@@ -18,6 +18,14 @@ use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::route::Target;
 use crate::upstream::NODE_USER_AGENT;
 
+/// Selects one of the two sets of keys that a route can have. See [`Route::key_scope`](crate::Route::key_scope).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyScope {
+    Current,
+    /// The keys that the route had before it got or lost its credentials.
+    Former,
+}
+
 /// Builds a cache request on behalf of `client_request`. `path` is the resource's path on this node. `headers` holds the range, conditional
 /// and `Cache-Control` headers.
 pub(super) fn build_request(
@@ -54,18 +62,22 @@ pub(super) fn key(
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> String {
-    let normalized_key = key_for_url(
-        mirrors,
-        client_request,
-        mirror_request,
-        &mirror_request.located.target.key,
-        None,
-    );
+    key_in(KeyScope::Current, mirrors, client_request, mirror_request)
+}
+
+/// Like [`key`], in either scope.
+pub(super) fn key_in(
+    scope: KeyScope,
+    mirrors: &MirrorService,
+    client_request: &ProxyRequest,
+    mirror_request: &MirrorRequest,
+) -> String {
+    let key_for = |url| key_for_url(scope, mirrors, client_request, mirror_request, url, None);
+    let normalized_key = key_for(mirror_request.key());
     let store = &mirrors.store;
     match &mirror_request.located.client_spelling {
         Some(raw_target) if !store.may_contain(&normalized_key) => {
-            let legacy_key =
-                key_for_url(mirrors, client_request, mirror_request, &raw_target.key, None);
+            let legacy_key = key_for(raw_target.key.as_str());
             if store.may_contain(&legacy_key) { legacy_key } else { normalized_key }
         }
         _ => normalized_key,
@@ -75,18 +87,20 @@ pub(super) fn key(
 /// Returns the possible cache key suffixes for `mirror_request`, such as `#name-HASH`. The hash is keyed with a secret and the node may
 /// know several secrets, so there is one suffix per secret.
 pub(super) fn key_suffixes(
+    scope: KeyScope,
     mirrors: &MirrorService,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Vec<String> {
     let secrets = mirrors.store.all_secrets().into_iter();
     secrets
-        .map(|secret| key_for_url(mirrors, client_request, mirror_request, "", Some(secret)))
+        .map(|secret| key_for_url(scope, mirrors, client_request, mirror_request, "", Some(secret)))
         .filter(|suffix| !suffix.is_empty())
         .collect()
 }
 
 fn key_for_url(
+    scope: KeyScope,
     mirrors: &MirrorService,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
@@ -101,13 +115,13 @@ fn key_for_url(
         MirrorStep::Body(name) => mirror_request
             .blob_key(name.digest.as_ref())
             .unwrap_or_else(|| body_key(mirrors, url, name.etag.as_bytes())),
-        MirrorStep::Name => match requester_identity(client_request, mirror_request) {
+        MirrorStep::Name => match requester_identity(scope, client_request, mirror_request) {
             Some(identity) => {
                 with_secret(&|secret| format!("{url}#name-{}", hash(secret, &[&identity])))
             }
             None => format!("{url}#name"),
         },
-        MirrorStep::Whole => match requester_identity(client_request, mirror_request) {
+        MirrorStep::Whole => match requester_identity(scope, client_request, mirror_request) {
             None if has_one_form(resource) => url.to_owned(),
             identity => {
                 let link_settings = resource
@@ -136,12 +150,16 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 /// valid. If the request is for a host other than the origin, the identity also contains the route's path. A second route may cache that
 /// host's URLs for different clients.
 fn requester_identity(
+    scope: KeyScope,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Option<Vec<u8>> {
     let settings = &client_request.route.settings;
-    let includes_route =
-        mirror_request.located.external_url.is_some() || settings.has_route_scoped_keys();
+    let is_route_scoped = match scope {
+        KeyScope::Current => settings.has_route_scoped_keys(),
+        KeyScope::Former => !settings.has_route_scoped_keys(),
+    };
+    let includes_route = mirror_request.located.external_url.is_some() || is_route_scoped;
     let route_path = includes_route.then(|| client_request.route.key_path().into_bytes());
     match &mirror_request.credentials {
         Some(credentials) => {

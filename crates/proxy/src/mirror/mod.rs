@@ -59,6 +59,7 @@ mod redirects;
 mod renamed;
 mod resolve;
 mod revoked;
+mod scopes;
 mod seeded;
 mod send;
 mod served;

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use thiserror::Error;
 
 use super::fields::{is_outage, stale_seconds};
+use super::keys::KeyScope;
 use super::service::MirrorService;
 use super::steps::StepSource;
 use super::{coding, keys};
@@ -147,7 +148,7 @@ impl<'a> MirrorReader<'a> {
     /// Sends a request through the cache. If the response's status indicates an origin outage, returns an error instead of the response.
     pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
         let pending_response =
-            self.source.clone().read_entry(self.mirrors.cache.clone(), Arc::new(request));
+            self.source.clone().read_in_any_scope(self.mirrors.clone(), Arc::new(request));
         let response = Box::pin(pending_response).await?;
         let status = response.head.status();
         if is_outage(status) { Err(ReadFailure::Status(status)) } else { Ok(response) }
@@ -172,9 +173,13 @@ impl<'a> MirrorReader<'a> {
         self.get_stored_for(self.request(path, step, Method::GET, HeaderMap::new())).await
     }
 
-    /// Returns the cached response to `request` if it is fresh or within its `stale-if-error` period. Never contacts the origin.
+    /// Returns the cached response to `request` if it is fresh, kept or within its `stale-if-error` period. Never contacts the origin.
     pub(super) async fn get_stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
-        let directives = format!("only-if-cached, max-stale={}", stale_seconds(request.policy()));
+        let directives = if self.mirrors.store.is_kept_anywhere(request.key()) {
+            "only-if-cached, max-stale".to_owned()
+        } else {
+            format!("only-if-cached, max-stale={}", stale_seconds(request.policy()))
+        };
         request.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);
         match self.send(request).await {
             // This is how `only-if-cached` reports an ordinary miss.
@@ -198,15 +203,19 @@ impl<'a> MirrorReader<'a> {
         None
     }
 
-    /// Returns the cache key suffixes, such as `#name-HASH`, that identify this reader's responses of the kind `step`.
+    /// Returns the cache key suffixes, such as `#name-HASH`, that identify this reader's responses of the kind `step`. Those of the
+    /// former scope are included, except for anonymous documents: callers remove documents, and these may belong to another route.
     pub(super) fn key_suffixes(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();
-        keys::key_suffixes(
-            self.mirrors,
-            self.client_request,
-            &MirrorRequest { located, step, credentials, index_entry: Arc::default() },
-        )
+        let has_former = credentials.is_some() || matches!(step, MirrorStep::Name);
+        let request = MirrorRequest { located, step, credentials, index_entry: Arc::default() };
+        let scopes = [KeyScope::Current].into_iter().chain(has_former.then_some(KeyScope::Former));
+        scopes
+            .flat_map(|scope| {
+                keys::key_suffixes(scope, self.mirrors, self.client_request, &request)
+            })
+            .collect()
     }
 
     /// Returns up to `MAX_KEYS` local cache keys that start with `prefix`, in sorted order.

@@ -1,6 +1,6 @@
 //! Handles a client's request to a mirror. Looks up the name entry (a bodiless response that points to a shared body) and that body, and
 //! combines them into the response.
-mod any_host;
+pub(super) mod any_host;
 pub(super) mod forms;
 pub(super) mod known;
 mod named_body;
@@ -198,6 +198,9 @@ impl MirrorService {
         if visit.warms_for_any_host() {
             return Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?));
         }
+        if visit.repairs_document() {
+            Box::pin(visit.store_for_any_host()).await;
+        }
         let mut response = finish(request, preset, visit.answer().await?);
         let pull = Pull::from_response(
             request,
@@ -384,7 +387,7 @@ impl<'a> MirrorHandler<'a> {
     ) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let request = self.request(step.clone(), None);
         let mut pending_response =
-            Box::pin(self.source.clone().read_entry(self.mirrors.cache.clone(), request));
+            Box::pin(self.source.clone().read_in_any_scope(self.mirrors.clone(), request));
         let result = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, pending_response.as_mut())
             .await
         {
@@ -489,7 +492,7 @@ impl<'a> MirrorHandler<'a> {
     }
 
     async fn read_entry(&self, request: &Arc<ProxyRequest>) -> MirrorResult {
-        self.source.clone().read_entry(self.mirrors.cache.clone(), request.clone()).await
+        self.source.clone().read_in_any_scope(self.mirrors.clone(), request.clone()).await
     }
 
     pub(super) fn request(

@@ -27,7 +27,7 @@ pub(crate) const VERIFIED_HEADER: HeaderName = HeaderName::from_static("straight
 /// pages return 200 too. So if the origin states no digest, its response must have the same fingerprint as the cached body. Imported bodies
 /// are exempt.
 pub(crate) const WITNESS_HEADER: HeaderName = HeaderName::from_static("straightway-witness");
-/// Internal header that marks a body as imported from a bundle or folder. All clients may read such a body.
+/// Internal header that marks an entry as imported from a bundle or folder. All clients of its mirror may read it.
 ///
 /// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS_HEADER`]), because bodies fetched by an early
 /// release lack one too.

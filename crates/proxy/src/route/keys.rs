@@ -1,8 +1,8 @@
 //! [`MirrorKeys`]: keeps a mirror's cache keys stable when its path or origin changes, so that kept files remain reachable.
 use std::borrow::Cow;
 
-use super::Route;
 use super::settings::HostHeader;
+use super::{HostPattern, Route, Routes, bare_host};
 
 /// The origin and path that a mirror uses in its keys. They stay the same when the route's origin or path changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,7 +16,29 @@ pub struct MirrorKeys {
     pub former_paths: Vec<String>,
 }
 
+impl Routes {
+    /// Whether the file with the key `stem`, which was kept or imported at `host` and `path`, came through `route`. False if another
+    /// route shares the keys of `route`, because a member's copy of the file would then reach the clients of that route.
+    pub fn owns_file(&self, route: &Route, stem: &str, (host, path): (&str, &str)) -> bool {
+        // A reload may have replaced the route since the request began.
+        let Some(route) = self.iter().find(|current| current.name() == route.name()) else {
+            return false;
+        };
+        let is_at_other_route = matches!(self.choose(host, path), Ok(Some(other))
+            if other.name() != route.name() && other.has_served(stem, host, path));
+        route.has_served(stem, host, path)
+            && !is_at_other_route
+            && self.other_route_serving(route, stem).is_none()
+    }
+}
+
 impl Route {
+    /// Names the clients that share the responses which this mirror fetches without a client's login: the route's own, if it identifies
+    /// itself to its origin. Otherwise the scope is empty, and stands for all routes to that origin.
+    pub fn key_scope(&self) -> String {
+        if self.settings.has_route_scoped_keys() { self.key_path() } else { String::new() }
+    }
+
     /// The cache key prefix for responses from this route's origin. `None` if the route has no origin.
     pub fn root(&self) -> Option<String> {
         self.inherited_keys.as_ref().map(|keys| keys.root.clone()).or_else(|| self.origin_url())
@@ -74,6 +96,22 @@ impl Route {
         keys.filter(|keys| {
             *keys != self.configured_keys() && self.settings.host_header != HostHeader::Client
         })
+    }
+
+    /// Whether `host` and `path` lead to the key `stem` at this route's current address, or at a former one.
+    fn has_served(&self, stem: &str, host: &str, path: &str) -> bool {
+        let key_at = |address: &String| {
+            let (pattern, prefix) = address.split_at(address.find('/')?);
+            let fits =
+                pattern.is_empty() || pattern.parse::<HostPattern>().ok()?.fits(bare_host(host));
+            let uri =
+                format!("{}{}", self.settings.path, path.strip_prefix(prefix)?).parse().ok()?;
+            fits.then(|| self.key(host, &uri))
+        };
+        let addresses = [self.host_and_path(), self.key_path()];
+        let mut keys = addresses.iter().chain(self.former_paths()).filter_map(key_at);
+        // The stem of a signed URL lacks its query.
+        keys.any(|key| key.split('?').next() == stem.split('?').next())
     }
 
     fn host_and_path(&self) -> String {

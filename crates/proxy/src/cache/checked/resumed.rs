@@ -96,6 +96,9 @@ impl ResumedDownload {
         let mut request = self.request.for_range(Some(&rest.bytes));
         // The response has begun, so it may use the origin even if it was found by `only-if-cached`.
         request.headers.remove(CACHE_CONTROL);
+        if self.request.directives().no_store {
+            request.headers.insert(CACHE_CONTROL, http::HeaderValue::from_static("no-store"));
+        }
         let download = Self { request: Arc::new(request), ..self };
         let response = download.read_unmapped(download.client_request()).await?;
         if download.digested_range(&response).as_ref() != Some(&rest) {

@@ -3,7 +3,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::header::ETAG;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
+use http_body::Body as _;
 use straightway_mirrors::{Digest, FreshnessClass, IndexEntry, StorageForm};
 
 use super::MirrorFetch;
@@ -14,7 +15,7 @@ use crate::request::mirrored::{
     DIGEST_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER, parse_header, set_header,
 };
 use crate::shared::collapse::hints::UrlHint;
-use crate::upstream::{FollowedResponse, StatusClass};
+use crate::upstream::{FollowedResponse, OriginBody, OriginError, StatusClass};
 
 /// The search for a file in its index.
 pub(super) struct PendingLookup<'a> {
@@ -192,5 +193,20 @@ impl MirrorFetch<'_> {
             &MirrorRequest { index_entry: Arc::default(), ..self.mirror_request.clone() };
         let repeated = MirrorFetch { mirror_request, ..*self };
         Ok(Box::pin(repeated.index_entry()).await?.digest.clone())
+    }
+
+    /// Verifies the digest of an empty body immediately. Other bodies are verified before their last byte is delivered, but an empty body
+    /// has no last byte.
+    pub(super) fn check_empty(
+        &self,
+        method: &Method,
+        response: Response<OriginBody>,
+    ) -> Result<Response<OriginBody>, OriginError> {
+        let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
+        let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
+        if let Some(hasher) = hasher {
+            self.mirrors.bodies.verify(self.request, &hasher)?;
+        }
+        Ok(response)
     }
 }

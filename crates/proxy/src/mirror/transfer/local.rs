@@ -227,9 +227,7 @@ fn head_of(
         |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
     let mut headers: HeaderMap = header_lines.iter().filter_map(parse_line).collect();
     headers.insert(CONTENT_LENGTH, len.into());
-    if request.is_for_shared_body() {
-        headers.insert(IMPORTED_HEADER, HeaderValue::from_static("1"));
-    }
+    headers.insert(IMPORTED_HEADER, HeaderValue::from_static("1"));
     let policy = request.policy();
     let status = StatusCode::OK;
     let is_immutable =

@@ -10,10 +10,12 @@ use straightway_mirrors::{Resource, Rewriter, StorageForm};
 
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::logged::LoggedResult as _;
 use crate::mirror::coding::{is_gzip, recode};
 use crate::mirror::links::link_map;
 use crate::mirror::made_pages::OtherFormatEtag;
-use crate::mirror::reader::NodePath;
+use crate::mirror::reader::{NodePath, read_body};
+use crate::origin::accounts::WARM_FOR_REPAIR;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
 use crate::route::LocatedResource;
@@ -22,12 +24,26 @@ impl MirrorHandler<'_> {
     /// Whether the `warm` command is asking to cache the document with its original links, so that it can later be served under any host
     /// name.
     pub(super) fn warms_for_any_host(&self) -> bool {
+        self.is_document_warmed_for(WARM_FOR_ANY_HOST)
+    }
+
+    /// Whether the node is fetching a lost document of a keep again.
+    pub(super) fn repairs_document(&self) -> bool {
+        self.is_document_warmed_for(WARM_FOR_REPAIR)
+    }
+
+    fn is_document_warmed_for(&self, purpose: &str) -> bool {
         matches!(self.mirror_request.form(), StorageForm::Document(Some(_)))
-            && self
-                .client_request
-                .headers
-                .get(WARM_HEADER)
-                .is_some_and(|value| value == WARM_FOR_ANY_HOST)
+            && self.client_request.headers.get(WARM_HEADER).is_some_and(|value| value == purpose)
+    }
+
+    /// Caches the document with its original links, if its rewritten links depend on the host.
+    pub(super) async fn store_for_any_host(&self) {
+        let Some(path) = self.unrewritten_path() else { return };
+        let reader = self.reader();
+        let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+        let download = async { read_body(reader.send(request).await?, usize::MAX, |_| ()).await };
+        download.await.ok_or_log("a lost document cannot be fetched");
     }
 
     /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
@@ -88,7 +104,7 @@ impl MirrorHandler<'_> {
 /// Builds the cache request for a document with its original links, which can be rewritten later for any host name. It asks for the
 /// abbreviated format, which is enough to install packages. Returns `None` if the document has no such format, or if rewriting would add no
 /// absolute links to this node.
-pub(super) fn unrewritten_request(
+pub(in crate::mirror) fn unrewritten_request(
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Option<MirrorRequest> {

@@ -17,6 +17,7 @@ use crate::mirror::made_pages::OtherFormatEtag;
 use crate::mirror::reader::NodePath;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
+use crate::records::Revocation;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::LocatedResource;
@@ -146,6 +147,29 @@ impl MirrorService {
                 .invalidate_stale(&keys::key(self, request, &other_request), request.is_private())
                 .await;
         }
+    }
+
+    /// Revokes all formats of a kept resource that a login has fetched before its route got or lost its credentials.
+    pub(in crate::mirror) async fn revoke_in_former_scope(
+        &self,
+        request: &ProxyRequest,
+        mirror_request: &MirrorRequest,
+    ) {
+        if !self.store.is_kept_anywhere(request.key()) {
+            return;
+        }
+        let formats = [
+            Some(mirror_request.clone()),
+            request_for_other_format(request, mirror_request),
+            unrewritten_request(request, mirror_request),
+        ];
+        let ends = formats
+            .iter()
+            .flatten()
+            .flat_map(|format| keys::key_suffixes(keys::KeyScope::Former, self, request, format))
+            .collect();
+        let prefixes = vec![format!("{}#", mirror_request.key())];
+        self.cache.revoke(Revocation { prefixes, ends, hub_root: None }).await;
     }
 }
 

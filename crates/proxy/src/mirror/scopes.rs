@@ -1,0 +1,172 @@
+//! Finds kept and imported entries after their route has got or lost its credentials, which changes its [`KeyScope`].
+//!
+//! | entry in the former scope | is read |
+//! |---|---|
+//! | imported, or fetched anonymously | by all clients of the route |
+//! | fetched with a client's login | by that login, until the service refuses it |
+//! | fetched with the route's credentials | by no client |
+//!
+//! Nothing is stored under a former key, because other routes may read that key. Each member decides for the entries in its own cache.
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use http::header::CACHE_CONTROL;
+use straightway_mirrors::{HubRequest, StorageForm};
+
+use super::keys::{self, KeyScope};
+use super::service::MirrorService;
+use super::steps::{MirrorResult, StepSource};
+use crate::cache::response::ProxyResponse;
+use crate::error::miss_as_none;
+use crate::logged::LoggedResult as _;
+use crate::origin::verdict::is_withdrawal;
+use crate::reason::Reason;
+use crate::reason::served::ProxyCacheOutcome;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{IMPORTED_HEADER, MirrorStep, parse_header};
+use crate::upstream::StatusClass;
+
+/// The stored counterpart of a cache request in the former scope of its route.
+struct FormerEntry<'a> {
+    mirrors: &'a MirrorService,
+    source: &'a StepSource,
+    request: &'a ProxyRequest,
+    key: String,
+}
+
+impl StepSource {
+    /// Like [`Self::read_entry`], but an entry in the former scope saves a download, and answers if the service does not.
+    pub(super) async fn read_in_any_scope(
+        self,
+        mirrors: Arc<MirrorService>,
+        request: Arc<ProxyRequest>,
+    ) -> MirrorResult {
+        if may_have_ledger_files(&mirrors)
+            && !mirrors.store.may_contain(request.key())
+            && let Some(former) = FormerEntry::find(&mirrors, &self, &request)
+            && let Some(response) = former.read_before_service().await
+        {
+            return Ok(response);
+        }
+        let result = self.clone().read_entry(mirrors.cache.clone(), request.clone()).await;
+        if result.as_ref().is_ok_and(|response| response.head.status().as_u16() < 400)
+            || !may_have_ledger_files(&mirrors)
+        {
+            return result;
+        }
+        match FormerEntry::find(&mirrors, &self, &request) {
+            Some(former) => former.replace_failure(result).await,
+            None => result,
+        }
+    }
+}
+
+fn may_have_ledger_files(mirrors: &MirrorService) -> bool {
+    mirrors.store.has_keeps()
+        || mirrors.cache.record_source().is_some_and(|source| source.has_records())
+}
+
+impl<'a> FormerEntry<'a> {
+    fn find(
+        mirrors: &'a MirrorService,
+        source: &'a StepSource,
+        request: &'a ProxyRequest,
+    ) -> Option<Self> {
+        let mirror_request = request.mirror_request.as_deref()?;
+        let store = &mirrors.store;
+        let reads_cache = request.route.settings.cache
+            && (!matches!(source, StepSource::Origin)
+                || matches!(mirror_request.step, MirrorStep::Name));
+        // Any later answer to a login outranks its former proof.
+        let is_outranked = request.is_private() && store.may_contain(request.key());
+        if !reads_cache || request.is_for_shared_body() || is_outranked {
+            return None;
+        }
+        let key = keys::key_in(KeyScope::Former, mirrors, request, mirror_request);
+        let is_found = key != request.key()
+            && store.may_contain(&key)
+            && mirrors.cache.record_source()?.belongs_to_route(&key, &request.route);
+        is_found.then_some(Self { mirrors, source, request, key })
+    }
+
+    /// A document is fetched again, because the service may show the new credentials another one.
+    fn read_before_service(self) -> BoxFuture<'a, Option<ProxyResponse>> {
+        Box::pin(async move {
+            let directives = self.request.directives();
+            let is_document =
+                matches!(self.request.mirror_request.as_ref()?.form(), StorageForm::Document(_));
+            if directives.no_cache || is_document && !directives.only_if_cached {
+                return None;
+            }
+            self.read("only-if-cached").await
+        })
+    }
+
+    fn replace_failure(self, failure: MirrorResult) -> BoxFuture<'a, MirrorResult> {
+        Box::pin(async move {
+            let Self { mirrors, request, source, .. } = self;
+            let refusal = failure.as_ref().ok().map(|response| &response.head);
+            let refusal = refusal
+                .filter(|head| StatusClass::from_status(head.status()) != StatusClass::Outage);
+            let is_final = refusal.is_some_and(|head| {
+                request.is_private()
+                    || !is_withdrawal(request, head.status())
+                    || HubRequest::is_absent(head.status(), head.headers())
+                    || !mirrors.store.is_kept_anywhere(&self.key)
+            });
+            let withdrawal = refusal.map(http::Response::status);
+            if is_final {
+                return failure;
+            }
+            let Some(mut response) = self.read("only-if-cached, max-stale").await else {
+                return failure;
+            };
+            if !request.directives().only_if_cached {
+                response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
+                if let Some(status) =
+                    withdrawal.filter(|_| !matches!(source, StepSource::DryRun(_)))
+                {
+                    mirrors.cache.warn_withdrawn(request, status);
+                }
+            }
+            Ok(response)
+        })
+    }
+
+    /// Reads the entry with `directives`, unless the request is `only-if-cached` and so has its own limit of age.
+    async fn read(&self, directives: &str) -> Option<ProxyResponse> {
+        let Self { mirrors, request, .. } = *self;
+        if !self.is_readable().await {
+            return None;
+        }
+        let own_directives = parse_header::<String>(&request.headers, &CACHE_CONTROL)
+            .filter(|_| request.directives().only_if_cached);
+        // Without `no-store`, another member's answer from the current scope could be stored under the former key.
+        let directives = format!("{}, no-store", own_directives.as_deref().unwrap_or(directives));
+        let mut former = request.subrequest(request.method.clone(), request.headers.clone());
+        former.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);
+        former.target.key.clone_from(&self.key);
+        former.stripe_role = request.stripe_role;
+        former.needs_verified = request.needs_verified;
+        let result = self.source.clone().read_entry(mirrors.cache.clone(), Arc::new(former)).await;
+        let response = miss_as_none(result).ok_or_log("a kept response cannot be read")??;
+        matches!(response.head.status().as_u16(), ..400 | 412 | 416).then_some(response)
+    }
+
+    async fn is_readable(&self) -> bool {
+        let Self { mirrors, request, .. } = *self;
+        if request.is_private() {
+            // Only kept entries are revoked on all members.
+            return mirrors.store.is_kept_anywhere(&self.key);
+        }
+        // Earlier releases did not mark imported entries, but all files of an own model are imported.
+        if request.route.settings.has_route_scoped_keys()
+            || mirrors.is_about_own_model(request).await
+        {
+            return true;
+        }
+        let entry = mirrors.store.uncounted().reopen(&self.key).await;
+        let entry = entry.ok_or_log("a kept response cannot be opened").flatten();
+        entry.is_some_and(|entry| entry.head.headers().contains_key(IMPORTED_HEADER))
+    }
+}
