@@ -74,6 +74,10 @@ pub struct ArtifactRecord {
     /// separately for each lock file.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locks: BTreeSet<String>,
+    /// For a kept package: the routes whose clients could read its page without a login. An empty text stands for all routes of the mirror.
+    /// Bundles omit it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub page_scopes: BTreeSet<String>,
 }
 
 /// An OCI referrer: a manifest, such as a signature, that is attached to another manifest.
@@ -178,6 +182,7 @@ impl ArtifactRecord {
             signatures: BTreeMap::new(),
             referrers: BTreeMap::new(),
             locks: BTreeSet::new(),
+            page_scopes: BTreeSet::new(),
         }
     }
 
@@ -201,6 +206,11 @@ impl ArtifactRecord {
         self.files.iter().filter(|file| !file.is_omitted)
     }
 
+    /// Whether all clients of a route with this scope may see the version on its package's page. See [`Self::page_scopes`].
+    pub fn is_listed_in(&self, scope: &str) -> bool {
+        self.page_scopes.contains("") || self.page_scopes.contains(scope)
+    }
+
     /// Adds a package file that clients download from `path`. The path is recorded only if it is valid and differs from the file's default
     /// path.
     pub(super) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
@@ -220,6 +230,7 @@ impl ArtifactRecord {
         }
         self.files.extend(other_files.into_values().cloned());
         self.is_own |= other.is_own;
+        self.page_scopes.extend(other.page_scopes.iter().cloned());
         self.is_local |= other.is_local;
         self.is_retagged |= other.is_retagged;
         self.referrers.extend(other.referrers.clone());

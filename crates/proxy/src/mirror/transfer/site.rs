@@ -10,6 +10,7 @@ use straightway_mirrors::{Digest, StorageForm};
 use super::error::TransferError;
 use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
+use crate::mirror::visit::any_host::unrewritten_request;
 use crate::request::mirrored::{
     DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, set_header,
 };
@@ -141,7 +142,7 @@ impl TransferMirror {
         self.try_request(path, form, "").ok_or_else(|| TransferError::NotServed(path.to_owned()))
     }
 
-    /// Builds an anonymous cache request for each `Accept` variant of the page at `path`. If `link` is given, the requests use its scheme
+    /// Builds an anonymous cache request for each stored variant of the page at `path`. If `link` is given, the requests use its scheme
     /// and host as the node's address.
     pub fn anonymous_requests(&self, path: &str, link: Option<&str>) -> Vec<ProxyRequest> {
         let linked_site = link.and_then(|link| self.with_host_of_link(link));
@@ -155,7 +156,19 @@ impl TransferMirror {
                 default_request.preset()?.other_form(accept)?,
             )
         });
-        default_request.into_iter().chain(alternate_request).collect()
+        let any_host_request = default_request.as_ref().and_then(|request| {
+            let step = unrewritten_request(request, request.mirror_request.as_deref()?)?;
+            let path = request.original.path_and_query.clone();
+            Some(keys::build_request(
+                &self.mirrors,
+                request,
+                path,
+                step,
+                Method::GET,
+                HeaderMap::new(),
+            ))
+        });
+        default_request.into_iter().chain(alternate_request).chain(any_host_request).collect()
     }
 
     fn with_host_of_link(&self, link: &str) -> Option<Self> {

@@ -87,7 +87,7 @@ impl MirrorHandler<'_> {
                 Some(etag) => vec![SourceVersion::Current(etag.clone())],
                 None => versions_of(vec![self.current_page(None).await?]).await?,
             };
-            let (additions, lists_all_files) = self.additions(&records, kept_records).await?;
+            let (additions, lists_all_files) = self.additions(&records, kept_records, true).await?;
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::AddMissing) };
             let plan = PagePlan::new(PagePurpose::Online, sources, edits);
             Some(PagePlan { lists_all_files, ..plan })
@@ -134,10 +134,15 @@ impl MirrorHandler<'_> {
         }
         let sources = versions_of(sources).await?;
         let mut visible_records = records.all();
-        // Unless this client has a cached copy of the page, list only imported files. A private index may store its files on a public host,
-        // under paths that only its page reveals.
-        visible_records.retain(|record| has_page || record.reason == RecordReason::Imported);
-        let (additions, _) = self.additions(records, visible_records).await?;
+        // List a kept version only for the readers of its page. A private index may store its files on a public host, under paths that
+        // only its page reveals.
+        let scope = self.client_request.route.key_scope();
+        visible_records.retain(|record| {
+            has_page
+                || record.reason == RecordReason::Imported
+                || record.artifact.is_listed_in(&scope)
+        });
+        let (additions, _) = self.additions(records, visible_records, !sources.is_empty()).await?;
         let mut edits =
             PageEdits { is_substitute, additions, ..self.no_edits(PageMergeMode::Override) };
         if is_offline {
@@ -245,6 +250,7 @@ impl MirrorHandler<'_> {
         &self,
         records: &RecordReader<'_>,
         mut candidates: Vec<&StoredRecord>,
+        has_source: bool,
     ) -> Option<(Vec<PageAddition>, bool)> {
         let page = self.empty_page(records)?;
         candidates.retain(|record| page.lists(&record.artifact));
@@ -269,8 +275,12 @@ impl MirrorHandler<'_> {
                 }
                 has_all_files &= links.len() > len_before;
             }
-            // Take tags only from imported records, because only an import can be more up to date than the service's last page.
-            let tags = tags.keys().filter(|_| *reason == RecordReason::Imported).cloned().collect();
+            // Only the tags of an import can be more up to date than the service's last page.
+            let tags = tags
+                .keys()
+                .filter(|_| !has_source || *reason == RecordReason::Imported)
+                .cloned()
+                .collect();
             additions.push(PageAddition { record: artifact.clone(), tags, links });
         }
         Some((additions, has_all_files))

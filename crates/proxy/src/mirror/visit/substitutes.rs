@@ -65,7 +65,7 @@ enum Substitute {
     /// `gpt2/config.json` as a repository, and tries the model `gpt2` only after a 404.
     NoRepository,
     /// A 404 instead of a 504, because clients continue after a 404 but give up after a 504. An offline node sends it for an uncached
-    /// package page or image signature. A cluster also sends it for a missing signature during an outage.
+    /// package page or image signature. In an outage, it is also sent for a signature that a record lacks.
     Absent,
 }
 
@@ -361,16 +361,16 @@ impl MirrorHandler<'_> {
             .then(|| local_response(self.client_request, preset, response, Reason::OwnAnswer))
     }
 
-    /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. Only a cluster needs this fallback.
-    /// It replicates the records of kept images but not the registry's cached 404s, so the original 404 may be unavailable.
+    /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. The registry's own 404 is neither
+    /// kept nor replicated. A single node does this only for a kept image.
     async fn not_found_if_unsigned(&self) -> Option<ProxyResponse> {
-        self.mirrors.members()?;
         let records = RecordReader::load(self.reader(), &self.mirror_request.located.place).await?;
         let tag = records.name.version.as_ref()?;
         let all_records = records.all();
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
         let is_recorded = all_records
             .iter()
+            .filter(|record| record.is_kept || self.mirrors.members().is_some())
             .flat_map(|record| &record.artifact.files)
             .any(|file| file.name == manifest);
         if !is_recorded || all_records.iter().any(|record| record.tags.contains_key(tag)) {
