@@ -34,11 +34,18 @@ pub(crate) struct ExportBuilder {
 impl ExportBuilder {
     pub(crate) fn new(reader: ArtifactReader, earlier_files: BTreeSet<EarlierFile>) -> Self {
         let earlier_blobs = earlier_files.iter().map(|file| file.blob.clone()).collect();
+        let earlier_files = earlier_files.into_iter().map(|mut file| {
+            // Earlier tags are of use only to a node that can tell whether it has imported their bundle.
+            if file.bundle.is_none() {
+                file.tags.clear();
+            }
+            file
+        });
         Self {
             reader,
             layout: LayoutWriter::default(),
             sources: BlobSources::new(),
-            earlier_files,
+            earlier_files: earlier_files.collect(),
             earlier_blobs,
         }
     }

@@ -1,76 +1,58 @@
 //! Stores the artifacts of a bundle: first all bodies, and then the name entries (URL-to-file mappings) that make them reachable.
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use http::header::CONTENT_TYPE;
-use http::{HeaderName, HeaderValue, StatusCode};
-use parking_lot::Mutex;
-use straightway_ledger::{Precondition, Text};
-use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
-    ReusedBlob,
-};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
-use straightway_mirrors::{Algorithm, Digest, Preset};
-use straightway_proxy::transfer::{
-    BodyHasher, BundleOperator, EntrySelector, HolderCall, HolderClient, TransferError,
-    TransferMirror, TransferStream, file_headers,
-};
-use straightway_proxy::{Proxy, ProxyRequest};
+use futures_util::future::BoxFuture;
+use straightway_ledger::Text;
+use straightway_mirrors::Preset;
+use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_proxy::Proxy;
+use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
 use super::conflicts::Conflicts;
-use super::destination::{ImportDestination, place_bodies};
 use super::input::BundleInput;
+use super::removals::PastRemovals;
 use super::report::{ImportReport, ImportedArtifact};
 use super::reuse::{
-    RecordWithMirror, ReuseSource, find_sources, image_name, missing_files_error, needed_sources,
-    site_for,
+    RecordWithMirror, ReuseSource, find_sources, image_name, needed_sources, site_for,
 };
 use super::staging::Staging;
-use super::update::skip_removed;
+use super::store::{BundleStore, UnfinishedKey};
+use super::update::{UpdatePlan, repository_of, skip_removed};
 use crate::keep::Keeps;
-
-/// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
-const MAX_CONCURRENT_CALLS: usize = 16;
-
-struct Import {
-    holders: HolderClient,
-    keeps: Arc<Keeps>,
-    /// The keys of the bodies that were kept or imported before this import.
-    known_keys: HashSet<String>,
-    /// Whether the operator has restricted the import to one route, so that no other route may serve the imported files.
-    is_for_one_route: bool,
-    /// The responses to store for each blob, keyed by the blob's hex digest.
-    bodies: BTreeMap<String, Vec<ImportDestination>>,
-    conflicts: Conflicts,
-}
 
 /// A bundle in the middle of an import: its artifact list has been read, but its files are not stored yet.
 pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<RecordWithMirror>,
     /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
-    /// Versions and lock file holds repeated from earlier bundles. If one is removed meanwhile, the import must not restore it.
-    pub(crate) preconditions: Vec<Precondition>,
-    skipped_versions: BTreeSet<String>,
-    import: Import,
+    pub(crate) update: UpdatePlan,
+    store: BundleStore,
     staging: Staging,
     /// The total length of the distinct blobs.
     total_bytes: u64,
     mode: ImportMode,
     input: BundleInput<'a>,
-    /// The bundle parser, and the item that it has reached: a blob or the end.
-    reader: Option<(BundleReader, BundleStep)>,
-    documents: Vec<(String, Vec<u8>)>,
     /// The files that an incremental bundle omits, each with the location of a stored copy.
     reused_blobs: Vec<(ReusedBlob, ReuseSource)>,
 }
 
-/// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
-type UnfinishedKey = Mutex<Option<String>>;
+/// Lists and verifies a bundle without a node.
+///
+/// # Errors
+/// The bundle is damaged, cut or invalid.
+#[inline(never)]
+pub fn check_bundle(
+    mode: ImportMode,
+    stream: TransferStream<'_>,
+) -> BoxFuture<'_, Result<ImportReport, TransferError>> {
+    Box::pin(async move {
+        let (mut input, contents) = BundleInput::open(mode, stream).await?;
+        input.verify(contents.artifacts.iter().collect()).await?;
+        Ok(ImportReport::of(&contents, mode))
+    })
+}
 
 impl<'a> OpenBundle<'a> {
     /// Reads a bundle's metadata, and stops before the first file. With `skips_missing`, a version that needs a missing file from an
@@ -83,56 +65,50 @@ impl<'a> OpenBundle<'a> {
         skips_missing: bool,
         stream: TransferStream<'a>,
     ) -> Result<Self, TransferError> {
-        let mut input = BundleInput::new(stream);
-        let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
-        let contents = reader.take_contents().ok_or(BundleError::Truncated)?;
+        let (input, contents) = BundleInput::open(mode, stream).await?;
         let digest = contents.digest();
-        let BundleContents { artifacts, documents, reused: reused_blobs, .. } = contents;
-        let mut import = Import {
-            holders: proxy.holders(),
-            keeps: keeps.clone(),
-            known_keys: HashSet::new(),
-            // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
-            is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
-            bodies: BTreeMap::new(),
-            conflicts: Conflicts::default(),
-        };
+        let BundleContents { artifacts, reused: reused_blobs, .. } = contents;
+        // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
+        let is_for_one_route = operator.route.is_some() && mode == ImportMode::Artifacts;
+        let mut store = BundleStore::new(proxy, keeps, is_for_one_route);
         let mut artifacts = find_sites(proxy, operator, artifacts)?;
-        import.record_known_keys(&artifacts, mode).await;
+        store.record_known_keys(&artifacts, mode).await;
         let sources =
-            Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused_blobs))
+            Box::pin(find_sources((proxy, &store.holders), operator, &artifacts, &reused_blobs))
                 .await?;
-        let (skipped_versions, preconditions) = if reused_blobs.is_empty()
-            || mode == ImportMode::Blobs
-        {
-            (BTreeSet::new(), Vec::new())
+        let update = if reused_blobs.is_empty() || mode == ImportMode::Blobs {
+            UpdatePlan::default()
         } else {
             let ledger = keeps.ledger.read();
             skip_removed(&ledger, &digest, &mut artifacts, &reused_blobs, &sources, skips_missing)
         };
         let reused_blobs = needed_sources(&artifacts, reused_blobs, sources)?;
         if mode == ImportMode::Artifacts {
-            import.conflicts = Box::pin(Conflicts::find(keeps, &import.holders, &artifacts)).await;
+            store.conflicts = Box::pin(Conflicts::find(keeps, &store.holders, &artifacts)).await;
         }
         Ok(Self {
             artifacts,
             digest,
-            preconditions,
-            skipped_versions,
-            import,
+            update,
+            store,
             staging: Staging::new(keeps),
             total_bytes: 0,
             mode,
             input,
-            reader: Some((reader, step)),
-            documents: documents.into_iter().collect(),
             reused_blobs,
         })
     }
 
     /// The keys of the kept files that [`Self::finish`] replaces.
     pub(crate) fn replaced_keys(&self) -> &HashSet<Text> {
-        &self.import.conflicts.kept_keys
+        &self.store.conflicts.kept_keys
+    }
+
+    /// Checks that the bundle fits and is sound, and stores nothing.
+    pub(crate) async fn check(&mut self) -> Result<(), TransferError> {
+        self.total_bytes = self.store.plan(&self.artifacts, self.mode).await?;
+        let records = self.artifacts.iter().map(|(_, record)| record).collect();
+        self.input.verify(records).await
     }
 
     /// Verifies the rest of the bundle, and stores the bodies that replace no kept or imported file.
@@ -140,72 +116,89 @@ impl<'a> OpenBundle<'a> {
         &mut self,
         unfinished_key: &UnfinishedKey,
     ) -> Result<(), TransferError> {
-        let Self { artifacts, import, staging, mode, input, reused_blobs: reused, .. } = self;
-        self.total_bytes = import.plan(artifacts, *mode).await?;
+        let Self { artifacts, store, staging, mode, input, reused_blobs: reused, .. } = self;
+        self.total_bytes = store.plan(artifacts, *mode).await?;
         // Copy the reused files first, because storing the new files could evict the cached copies.
         for (blob, source) in &*reused {
-            Box::pin(import.reuse(blob, source, staging, unfinished_key)).await?;
+            Box::pin(store.reuse(blob, source, staging, unfinished_key)).await?;
         }
-        for (hex, document) in self.documents.drain(..) {
-            let blob = BundleBlob { hex, len: document.len() as u64 };
-            let (_, bytes) = stream_from_bytes(document.into());
-            import.store_or_stage(&blob, bytes, staging, unfinished_key).await?;
-        }
-        while let Some((reader, BundleStep::Blob(blob))) = self.reader.take() {
-            let bytes = input.next_bytes(blob.len);
-            let bytes = import.conflicts.guard(&import.keeps, artifacts, &blob, bytes);
-            import.store_or_stage(&blob, bytes, staging, unfinished_key).await?;
-            self.reader = Some(input.advance(reader).await?);
+        while let Some((blob, bytes)) = input.next_blob().await? {
+            let bytes = store.conflicts.guard(&store.keeps, artifacts, &blob, bytes);
+            store.store_or_stage(&blob, bytes, staging, unfinished_key).await?;
         }
         let mut destinations = Vec::new();
-        for (hex, blob_destinations) in &import.bodies {
-            if !import.conflicts.blobs.contains(hex) {
+        for (hex, blob_destinations) in &store.bodies {
+            if !store.conflicts.blobs.contains(hex) {
                 destinations.extend_from_slice(blob_destinations);
             }
         }
-        import.confirm_stored(&destinations).await
+        store.confirm_stored(&destinations).await
     }
 
     /// Stores the staged bodies and the names of a received bundle. Returns once they would survive a crash of the process.
     pub(crate) async fn finish(
         &mut self,
         unfinished_key: &UnfinishedKey,
-    ) -> Result<ImportReport, TransferError> {
-        let Self { artifacts, import, staging, mode, reused_blobs: reused, .. } = self;
+    ) -> Result<(), TransferError> {
+        let Self { artifacts, store, staging, mode, .. } = self;
         while let Some((blob, bytes)) = staging.pop().await? {
-            import.store_blob(&blob, bytes, unfinished_key).await?;
+            store.store_blob(&blob, bytes, unfinished_key).await?;
         }
-        let mut destinations: Vec<_> = import.bodies.values().flatten().cloned().collect();
-        let mut report = ImportReport {
-            artifacts: Vec::new(),
-            files: import.bodies.len(),
-            bytes: self.total_bytes,
-            reused_files: reused.len(),
-            reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
-            skipped: std::mem::take(&mut self.skipped_versions),
-        };
         if *mode == ImportMode::Artifacts {
-            destinations.extend(import.store_names(artifacts).await?);
-            import.confirm_stored(&destinations).await?;
-            for (site, record) in artifacts {
-                report.artifacts.push(ImportedArtifact::of(record));
-                if let Some(canonical_name) = image_name(site, record) {
-                    record.repository = canonical_name;
-                }
+            let mut destinations = store.store_names(artifacts).await?;
+            destinations.extend(store.bodies.values().flatten().cloned());
+            store.confirm_stored(&destinations).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the artifacts the names and tags with which they are committed, and reports them. Call this last, because other commands may
+    /// change tags while the files arrive. Without `moves_tags`, only new tags are set.
+    pub(crate) fn settle(&mut self, moves_tags: bool) -> ImportReport {
+        let mut report = ImportReport {
+            files: self.store.bodies.len(),
+            bytes: self.total_bytes,
+            reused_files: self.reused_blobs.len(),
+            reused_bytes: self.reused_blobs.iter().map(|(reused, _)| reused.blob.len).sum(),
+            skipped: std::mem::take(&mut self.update.skipped_versions),
+            ..ImportReport::default()
+        };
+        if self.mode == ImportMode::Blobs {
+            return report;
+        }
+        let ledger = self.store.keeps.ledger.read();
+        let removals = PastRemovals::of(&ledger);
+        report.skipped_tags = self.update.skip_removed_tags(&ledger, &mut self.artifacts);
+        for (site, record) in &mut self.artifacts {
+            let repository = repository_of(site, record);
+            if !moves_tags {
+                let stays = |tag: &String| {
+                    ledger.tag(&repository, tag).all(|entry| *entry.version == *record.version)
+                };
+                record.tags.retain(stays);
+                record.signatures.retain(|tag, _| stays(tag));
+            }
+            report.restored.extend(removals.restored_by(&ledger, &repository, record));
+            report.artifacts.push(ImportedArtifact::of(record));
+            if let Some(canonical_name) = image_name(site, record) {
+                record.repository = canonical_name;
             }
         }
-        Ok(report)
+        report
     }
 }
 
 /// Finds the mirror of each artifact.
-fn find_sites(
+pub(super) fn find_sites(
     proxy: &Proxy,
     operator: &BundleOperator,
     records: Vec<ArtifactRecord>,
 ) -> Result<Vec<RecordWithMirror>, TransferError> {
     let mut sites = BTreeMap::new();
-    let sited_records = records.into_iter().map(|record| {
+    let sited_records = records.into_iter().map(|mut record| {
+        // These are facts about this site, which a bundle cannot know.
+        record.is_retagged = false;
+        record.page_scopes.clear();
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();
@@ -218,333 +211,4 @@ fn find_sites(
         Ok((sites.entry(route.name().clone()).or_insert(Arc::new(site)).clone(), record))
     });
     sited_records.collect()
-}
-
-impl Import {
-    /// Records in `known_keys` which of the bundle's cache keys the ledger (the list of kept and imported versions) already has. Call this
-    /// before taking the import's lease (eviction protection), which adds all the keys to the ledger.
-    async fn record_known_keys(&mut self, artifacts: &[RecordWithMirror], mode: ImportMode) {
-        for (_, destination, _) in
-            artifacts.iter().flat_map(|record| body_destinations(record, mode))
-        {
-            if let Ok(request) = self.request(&destination)
-                && self.keeps.ledger.read().uses(request.key())
-            {
-                self.known_keys.insert(request.key().to_owned());
-            }
-            tokio::task::coop::consume_budget().await;
-        }
-    }
-
-    /// Decides where to store each body, and checks that all bodies fit. Returns the total size of the distinct blobs.
-    async fn plan(
-        &mut self,
-        artifacts: &[RecordWithMirror],
-        mode: ImportMode,
-    ) -> Result<u64, TransferError> {
-        let mut seen_keys = HashSet::new();
-        let mut total_bytes = 0;
-        for artifact in artifacts {
-            for (hex, destination, len) in body_destinations(artifact, mode) {
-                let request = self.request(&destination)?;
-                // Several paths may map to the same cache key and blob. Store such a body only once.
-                if !seen_keys.insert((request.key().to_owned(), hex.clone())) {
-                    continue;
-                }
-                let destinations = self.bodies.entry(hex).or_default();
-                total_bytes += if destinations.is_empty() { len } else { 0 };
-                destinations.push(destination);
-                tokio::task::coop::consume_budget().await;
-            }
-        }
-        let bodies: Vec<_> = self.bodies.values().flatten().collect();
-        place_bodies(&mut self.holders, &self.keeps, &bodies, mode).await?;
-        Ok(total_bytes)
-    }
-
-    /// Stores a file that an incremental bundle omits because an earlier bundle contained it. Copies the file from `source`, its location
-    /// in the cache. Skips destinations that already have an intact copy.
-    async fn reuse(
-        &self,
-        ReusedBlob { blob, files }: &ReusedBlob,
-        source: &ReuseSource,
-        staging: &mut Staging,
-        unfinished_key: &UnfinishedKey,
-    ) -> Result<(), TransferError> {
-        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            if self.has_intact_copy(destination).await? {
-                continue;
-            }
-            let bytes =
-                source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
-            // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
-            // damaged bundle.
-            let outcome = self.store_or_stage(blob, bytes, staging, unfinished_key).await;
-            return outcome.map_err(|error| {
-                if error.status() == StatusCode::BAD_REQUEST {
-                    missing_files_error(files)
-                } else {
-                    error
-                }
-            });
-        }
-        Ok(())
-    }
-
-    async fn store_or_stage(
-        &self,
-        blob: &BundleBlob,
-        bytes: TransferStream<'_>,
-        staging: &mut Staging,
-        unfinished_key: &UnfinishedKey,
-    ) -> Result<(), TransferError> {
-        if !self.conflicts.blobs.contains(&blob.hex) {
-            return self.store_blob(blob, bytes, unfinished_key).await;
-        }
-        // Make all checks of `store_blob` now, so that none fails after another file is replaced.
-        let mut digests = vec![blob.digest().ok_or(BundleError::Truncated)?];
-        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
-            self.has_intact_copy(destination).await?;
-            add_digests(&mut digests, digest, &self.request(destination)?);
-        }
-        staging.push(blob, &digests, bytes).await
-    }
-
-    /// Verifies a blob, and stores it under each of its cache keys that lacks an intact copy. The first write consumes the `bytes` stream,
-    /// and later writes read the first copy back.
-    async fn store_blob(
-        &self,
-        blob: &BundleBlob,
-        bytes: TransferStream<'_>,
-        unfinished_key: &UnfinishedKey,
-    ) -> Result<(), TransferError> {
-        let blob_digest = blob.digest().ok_or(BundleError::Truncated)?;
-        let mut unread_stream = Some(bytes);
-        let mut first_request = None;
-        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
-            if self.has_intact_copy(destination).await? {
-                continue;
-            }
-            let request = self.request(destination)?;
-            let bytes = match (unread_stream.take(), &first_request) {
-                (Some(bytes), _) => bytes,
-                (None, Some(first_request)) => {
-                    let holder = self.holders.head_holder(first_request, blob.len);
-                    let body =
-                        self.holders.send(holder, first_request, &HolderCall::Read, None).await?;
-                    body.ok_or_else(|| TransferError::Lost(destination.path.clone()))?.1
-                }
-                (None, None) => return Err(TransferError::Interrupted),
-            };
-            let mut digests = vec![blob_digest.clone()];
-            add_digests(&mut digests, digest, &request);
-            let mut headers = file_headers(digest, blob.len);
-            if !request.is_for_shared_body() {
-                headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-            }
-            let _import_guard = self.keeps.register_import(TransferMirror::stem_of(&request));
-            *unfinished_key.lock() = Some(request.key().to_owned());
-            self.holders.store(&request, (&headers, &digests), (blob.len, bytes)).await?;
-            *unfinished_key.lock() = None;
-            first_request.get_or_insert(request);
-        }
-        // Verify the bytes even if no copy had to be stored, so that a damaged bundle is always rejected.
-        let Some(mut bytes) = unread_stream else { return Ok(()) };
-        let mut hasher = BodyHasher::new(&[blob_digest], blob.len);
-        while let Some(chunk) = bytes.try_next().await? {
-            hasher.update(chunk).await?;
-        }
-        hasher.verify(&EntryName::Blob(blob.hex.clone()).to_string()).await
-    }
-
-    /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
-    async fn store_names(
-        &self,
-        artifacts: &[RecordWithMirror],
-    ) -> Result<Vec<ImportDestination>, TransferError> {
-        // Invalidate the cached branches and 404s of these repositories, including the copies on other members. While fresh, they would
-        // hide the imported files.
-        let mut roots = BTreeSet::new();
-        for destination in self.bodies.values().flatten() {
-            roots.extend(TransferMirror::root_of(&self.request(destination)?));
-            tokio::task::coop::consume_budget().await;
-        }
-        for root in roots {
-            self.holders.mark_mutable_stale(&root).await;
-        }
-        let mut running_stores = FuturesUnordered::new();
-        let mut destinations = Vec::new();
-        for (site, record) in artifacts {
-            for file in &record.files {
-                if running_stores.len() == MAX_CONCURRENT_CALLS {
-                    destinations.extend(running_stores.try_next().await?);
-                }
-                if let Some(extra_headers) =
-                    record.kind.rules().name_fields(record, file).filter(|_| file.blob.is_some())
-                {
-                    let destination = ImportDestination {
-                        site: site.clone(),
-                        path: record.path_of(file),
-                        form: EntrySelector::Name,
-                    };
-                    running_stores.push(self.store_name(destination, file, extra_headers));
-                }
-            }
-        }
-        while let Some(destination) = running_stores.try_next().await? {
-            destinations.push(destination);
-        }
-        Ok(destinations)
-    }
-
-    async fn store_name(
-        &self,
-        destination: ImportDestination,
-        file: &RecordedFile,
-        extra_headers: Vec<(&'static str, String)>,
-    ) -> Result<ImportDestination, TransferError> {
-        let mut headers = file_headers(&file.digest, file.size);
-        headers.insert(
-            CONTENT_TYPE,
-            HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
-        );
-        for (name, value) in extra_headers {
-            headers.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
-        }
-        self.holders
-            .store(&self.request(&destination)?, (&headers, &[]), stream_from_bytes(Bytes::new()))
-            .await?;
-        Ok(destination)
-    }
-
-    /// Fails unless all of these responses are still stored.
-    async fn confirm_stored(
-        &self,
-        destinations: &[ImportDestination],
-    ) -> Result<(), TransferError> {
-        for batch in destinations.chunks(MAX_CONCURRENT_CALLS) {
-            let checks: Vec<_> =
-                batch.iter().map(|destination| self.is_stored(destination)).collect();
-            let results = futures_util::future::try_join_all(checks).await?;
-            if let Some(index) = results.iter().position(|is_stored| !is_stored) {
-                return Err(TransferError::Lost(batch[index].path.clone()));
-            }
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    }
-
-    /// Whether an undamaged copy of the body is already stored, so that the import can skip it. Reads the copy from disk, because the cache
-    /// index does not show damage and the operator may be importing the bundle as a repair.
-    async fn has_intact_copy(
-        &self,
-        destination: &ImportDestination,
-    ) -> Result<bool, TransferError> {
-        let request = self.request(destination)?;
-        // If the ledger already listed the key, go on even if the assigned member lacks it: others may have intact or damaged copies.
-        if !self.is_stored_at_holder(destination, true).await?
-            && !self.known_keys.contains(request.key())
-        {
-            return Ok(false);
-        }
-        let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
-        match check.covers_all(self.keeps.local_id()) {
-            Ok(true) => self.is_stored(destination).await,
-            Ok(false) => self.is_stored_at_holder(destination, false).await,
-            Err(reason) => {
-                Err(TransferError::Unverifiable(destination.path.clone(), reason.to_string()))
-            }
-        }
-    }
-
-    /// Whether any member stores the response. Asks the member assigned to the key first, and then all members, because the assignment may
-    /// have changed since the response was written.
-    async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
-        let holder_result = self.is_stored_at_holder(destination, false).await;
-        if !matches!(holder_result, Ok(true)) {
-            let request = self.request(destination)?;
-            for holder in self.holders.all() {
-                if let Ok(Some(_)) = self
-                    .holders
-                    .send(holder, &request, &destination.presence_call(false), None)
-                    .await
-                {
-                    return Ok(true);
-                }
-            }
-        }
-        holder_result
-    }
-
-    async fn is_stored_at_holder(
-        &self,
-        destination: &ImportDestination,
-        is_use: bool,
-    ) -> Result<bool, TransferError> {
-        let request = self.request(destination)?;
-        let holder = self.holders.head_holder(&request, destination.len());
-        Ok(self
-            .holders
-            .send(holder, &request, &destination.presence_call(is_use), None)
-            .await?
-            .is_some())
-    }
-
-    fn request(&self, destination: &ImportDestination) -> Result<ProxyRequest, TransferError> {
-        let request = destination.request()?;
-        if self.is_for_one_route {
-            destination.site.require_unshared(&request)?;
-        }
-        Ok(request)
-    }
-}
-
-/// Lists the bodies to store for an artifact, as `(hex digest, destination, length)`.
-fn body_destinations(
-    (site, artifact): &RecordWithMirror,
-    mode: ImportMode,
-) -> Vec<(String, ImportDestination, u64)> {
-    let kind = artifact.kind;
-    let mut destinations = Vec::new();
-    for file in &artifact.files {
-        let Some(hex) = &file.blob else { continue };
-        let mut paths = vec![artifact.path_of(file)];
-        if mode == ImportMode::Blobs {
-            // Skip files that are served without a URL mapping, because a blobs-only import must not give clients access to a file.
-            if kind.rules().name_fields(artifact, file).is_none() {
-                continue;
-            }
-            // Also store the file under `main`, because a file without a SHA-256 is found only under the path that a client requests.
-            let branch = straightway_mirrors::HubRequest::MAIN;
-            if kind.shape() == ArtifactShape::Model
-                && file.digest.algorithm() != Algorithm::Sha256
-                && artifact.tags.contains(branch)
-            {
-                let branch_record =
-                    ArtifactRecord::new(kind, artifact.repository.clone(), branch.to_owned());
-                paths.push(branch_record.path_of(file));
-            }
-        }
-        let destination =
-            |path| ImportDestination { site: site.clone(), path, form: EntrySelector::of(file) };
-        destinations
-            .extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
-    }
-    destinations
-}
-
-/// Adds the digests that a file's record and its URL state, unless `digests` has them.
-fn add_digests(digests: &mut Vec<Digest>, recorded: &Digest, request: &ProxyRequest) {
-    for digest in [recorded.clone()].into_iter().chain(TransferMirror::digest_in(request)) {
-        if !digests.contains(&digest) {
-            digests.push(digest);
-        }
-    }
-}
-
-fn stream_from_bytes(bytes: Bytes) -> (u64, TransferStream<'static>) {
-    let len = bytes.len() as u64;
-    (len, stream::iter((len > 0).then_some(Ok(bytes))).boxed())
 }

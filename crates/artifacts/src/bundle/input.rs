@@ -1,8 +1,14 @@
 //! Divides the incoming bytes of a bundle into metadata for the parser and a stream for each blob.
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use straightway_mirrors::bundle::{BundleError, BundleReader, BundleStep};
-use straightway_proxy::transfer::{TransferError, TransferStream};
+use straightway_mirrors::Digest;
+use straightway_mirrors::bundle::{
+    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
+};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_proxy::transfer::{BodyHasher, TransferError, TransferStream};
 use tokio::task::spawn_blocking;
 
 /// Maximum size of bundle metadata that is parsed inline. Larger input is parsed on a blocking thread.
@@ -12,15 +18,66 @@ const MAX_INLINE_PARSE_BYTES: usize = 64 * 1024;
 pub(super) struct BundleInput<'a> {
     stream: TransferStream<'a>,
     buffer: Bytes,
+    /// The manifests and configurations that are yet to be handed out. Those of images are files too.
+    documents: std::vec::IntoIter<(String, Vec<u8>)>,
+    /// The parser, and the item that it has reached. `None` after the end.
+    reader: Option<(BundleReader, BundleStep)>,
 }
 
 impl<'a> BundleInput<'a> {
-    pub(super) fn new(stream: TransferStream<'a>) -> Self {
-        Self { stream, buffer: Bytes::new() }
+    /// Reads a bundle's metadata, and stops before the first file.
+    pub(super) async fn open(
+        mode: ImportMode,
+        stream: TransferStream<'a>,
+    ) -> Result<(Self, BundleContents), TransferError> {
+        let mut input =
+            Self { stream, buffer: Bytes::new(), documents: Vec::new().into_iter(), reader: None };
+        let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
+        let mut contents = reader.take_contents().ok_or(BundleError::Truncated)?;
+        input.documents = std::mem::take(&mut contents.documents).into_iter();
+        input.reader = Some((reader, step));
+        Ok((input, contents))
+    }
+
+    /// Returns the next blob with its unverified bytes, which the caller must read to their end.
+    pub(super) async fn next_blob(
+        &mut self,
+    ) -> Result<Option<(BundleBlob, TransferStream<'_>)>, TransferError> {
+        if let Some((hex, document)) = self.documents.next() {
+            let blob = BundleBlob { hex, len: document.len() as u64 };
+            return Ok(Some((blob, stream::iter([Ok(Bytes::from(document))]).boxed())));
+        }
+        let Some((mut reader, mut step)) = self.reader.take() else { return Ok(None) };
+        if step == BundleStep::More {
+            (reader, step) = self.advance(reader).await?;
+        }
+        let BundleStep::Blob(blob) = step else { return Ok(None) };
+        self.reader = Some((reader, BundleStep::More));
+        let bytes = self.next_bytes(blob.len);
+        Ok(Some((blob, bytes)))
+    }
+
+    /// Verifies the rest of the bundle, also against the digests that `records` state, and stores nothing.
+    pub(super) async fn verify(
+        &mut self,
+        records: Vec<&ArtifactRecord>,
+    ) -> Result<(), TransferError> {
+        let mut stated = BTreeMap::<_, Vec<Digest>>::new();
+        for file in records.into_iter().flat_map(|record| &record.files) {
+            let Some(hex) = &file.blob else { continue };
+            let digests = stated.entry(hex).or_default();
+            if file.digest.hex() != *hex && !digests.contains(&file.digest) {
+                digests.push(file.digest.clone());
+            }
+        }
+        while let Some((blob, bytes)) = self.next_blob().await? {
+            verify_blob(&blob, stated.remove(&blob.hex).unwrap_or_default(), bytes).await?;
+        }
+        Ok(())
     }
 
     /// Feeds input to the bundle parser until it reaches the next blob or the end of the bundle.
-    pub(super) async fn advance(
+    async fn advance(
         &mut self,
         mut reader: BundleReader,
     ) -> Result<(BundleReader, BundleStep), TransferError> {
@@ -46,7 +103,7 @@ impl<'a> BundleInput<'a> {
     }
 
     /// Returns a stream of the bundle's next `len` bytes, which fails if the bundle is truncated.
-    pub(super) fn next_bytes(&mut self, len: u64) -> TransferStream<'_> {
+    fn next_bytes(&mut self, len: u64) -> TransferStream<'_> {
         let chunks = stream::try_unfold((self, len), |(input, remaining)| async move {
             if remaining == 0 {
                 return Ok(None);
@@ -67,4 +124,18 @@ impl<'a> BundleInput<'a> {
             self.buffer.split_to(self.buffer.len().min(max_len.try_into().unwrap_or(usize::MAX))),
         ))
     }
+}
+
+/// Checks that `bytes` have the digest in the name of `blob`, and all further `digests`.
+pub(super) async fn verify_blob(
+    blob: &BundleBlob,
+    mut digests: Vec<Digest>,
+    mut bytes: TransferStream<'_>,
+) -> Result<(), TransferError> {
+    digests.push(blob.digest().ok_or(BundleError::Truncated)?);
+    let mut hasher = BodyHasher::new(&digests, blob.len);
+    while let Some(chunk) = bytes.try_next().await? {
+        hasher.update(chunk).await?;
+    }
+    hasher.verify(&EntryName::Blob(blob.hex.clone()).to_string()).await
 }

@@ -1,13 +1,15 @@
 //! [`ImportReport`]: the answer to an import.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use straightway_ledger::TagChanges;
+use straightway_mirrors::bundle::{BundleContents, ImportMode};
 use straightway_mirrors::record::ArtifactRecord;
 
-/// What an import has stored.
-#[derive(Debug, Serialize)]
+/// What an import has stored, or a dry run would store.
+#[derive(Debug, Default, Serialize)]
 pub struct ImportReport {
-    /// The imported artifacts. Empty if only blobs were imported.
+    /// The imported artifacts. Empty if only blobs were imported, and for a repair.
     pub artifacts: Vec<ImportedArtifact>,
     /// The number of different files.
     pub files: usize,
@@ -19,6 +21,17 @@ pub struct ImportReport {
     pub reused_bytes: u64,
     /// For an incremental bundle, the versions that were skipped because they depend on earlier bundles and the node does not have them.
     pub skipped: BTreeSet<String>,
+    /// The branches and tags that this site has removed or set itself, and that an update only lists again.
+    pub skipped_tags: BTreeSet<String>,
+    /// The removed versions, branches and tags that the import brings back.
+    pub restored: BTreeSet<String>,
+    /// The versions of which a repair has replaced files.
+    pub repaired: BTreeSet<String>,
+    /// The versions that still lack files after a repair, although the bundle lists those.
+    pub unrepaired: BTreeSet<String>,
+    /// The branches and tags that the import moves or removes.
+    #[serde(flatten)]
+    pub tags: TagChanges,
 }
 
 /// One artifact of an [`ImportReport`].
@@ -45,6 +58,24 @@ pub struct ImportedArtifact {
     pub index: Option<String>,
     /// The URL path of the mirror from which the artifact was exported, or `None` if that mirror used the default path.
     pub mirror: Option<String>,
+}
+
+impl ImportReport {
+    /// Summarises a whole bundle.
+    pub(super) fn of(contents: &BundleContents, mode: ImportMode) -> Self {
+        let files = contents.artifacts.iter().flat_map(|artifact| &artifact.files);
+        let sizes: BTreeMap<_, _> =
+            files.filter_map(|file| Some((file.blob.as_ref()?, file.size))).collect();
+        let artifacts = contents.artifacts.iter().filter(|_| mode == ImportMode::Artifacts);
+        Self {
+            artifacts: artifacts.map(ImportedArtifact::of).collect(),
+            files: sizes.len(),
+            bytes: sizes.values().sum(),
+            reused_files: contents.reused.len(),
+            reused_bytes: contents.reused.iter().map(|reused| reused.blob.len).sum(),
+            ..Self::default()
+        }
+    }
 }
 
 impl ImportedArtifact {

@@ -1,4 +1,4 @@
-//! Decides which versions to skip when importing an update (an incremental bundle). It does no I/O.
+//! Decides which versions and tags to skip when importing an update (an incremental bundle). It does no I/O.
 //!
 //! An update lists all versions that the other site has exported, including old ones that this site has since removed. A removed version
 //! must not fail the import or be restored by it. However, the import must fail if a version is missing because an earlier bundle never
@@ -11,20 +11,57 @@ use straightway_mirrors::bundle::ReusedBlob;
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
 use straightway_proxy::transfer::TransferMirror;
 
+use super::removals::{PastRemovals, tagged_name};
 use super::reuse::{RecordWithMirror, ReuseSources, image_name};
+use crate::ledger::tag_owner;
+
+/// How the import of an update respects the removals of this site.
+#[derive(Default)]
+pub(crate) struct UpdatePlan {
+    /// Versions and lock file holds repeated from earlier bundles. If one is removed meanwhile, the import must not restore it.
+    pub(crate) preconditions: Vec<Precondition>,
+    pub(super) skipped_versions: BTreeSet<String>,
+    /// The tags that this site has had before at the same version.
+    repeated_tags: BTreeSet<(RepositoryId, String)>,
+}
+
+impl UpdatePlan {
+    /// Drops the repeated tags that this site has removed or set itself from `artifacts`, and returns their names.
+    pub(super) fn skip_removed_tags(
+        &self,
+        ledger: &Ledger,
+        artifacts: &mut Vec<RecordWithMirror>,
+    ) -> BTreeSet<String> {
+        let mut skipped_tags = BTreeSet::new();
+        for (site, record) in &mut *artifacts {
+            let repository = repository_of(site, record);
+            for tag in record.tags.clone() {
+                if self.repeated_tags.contains(&(repository.clone(), tag.clone()))
+                    && is_overruled(ledger, &repository, &tag, &record.version)
+                {
+                    record.tags.remove(&tag);
+                    skipped_tags.insert(tagged_name(record, &tag));
+                }
+            }
+        }
+        if !skipped_tags.is_empty() {
+            drop_untagged_copies(artifacts);
+        }
+        skipped_tags
+    }
+}
 
 /// What earlier bundles say about one version of an incremental bundle. `locks` has the digests of the lock files that listed the version.
 #[derive(Default)]
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
+    tags: BTreeSet<&'a String>,
     /// Whether the ledger shows that this site has imported a bundle that lists the version.
     was_imported: bool,
 }
 
 /// Stops an incremental bundle from restoring content that this site has deliberately removed. Drops the removed versions from `artifacts`.
-/// Also drops references to lock files that no longer protect a version at this site. Returns
-/// `(names of the dropped versions, preconditions)`. The site may remove more during the import, so the commit must check the
-/// preconditions.
+/// Also drops references to lock files that no longer protect a version at this site.
 ///
 /// `digest` identifies the bundle. `reused` lists the files that the bundle omits, and `sources` their stored copies. With `skips_missing`,
 /// all earlier bundles count as imported, and every version that needs a missing file is dropped too.
@@ -35,7 +72,8 @@ pub(super) fn skip_removed(
     reused: &[ReusedBlob],
     sources: &ReuseSources,
     skips_missing: bool,
-) -> (BTreeSet<String>, Vec<Precondition>) {
+) -> UpdatePlan {
+    let removals = PastRemovals::of(ledger);
     let listings = earlier_listings(ledger, digest, reused);
     let omitted_blobs: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
     let mut tagged_by_repository = BTreeMap::<_, BTreeSet<String>>::new();
@@ -48,6 +86,7 @@ pub(super) fn skip_removed(
     let adds_nothing_new = adds_only_known_versions(ledger, artifacts, &listings);
     let mut skipped_versions = BTreeSet::new();
     let mut preconditions = Vec::new();
+    let mut repeated_tags = BTreeSet::new();
     artifacts.retain_mut(|(site, record)| {
         let lacks_file =
             blobs_of(record).any(|hex| omitted_blobs.contains(hex) && !sources.contains_key(hex));
@@ -79,9 +118,22 @@ pub(super) fn skip_removed(
         } else {
             has_successor || was_released
         };
-        if is_only_listed && is_missing && is_obsolete {
+        let removed_tags = removals.tags_of(&id);
+        // A missing file may belong to a version that the other site has asked for by name, so the history alone does not excuse it.
+        let was_here = earlier_listing.was_imported || removed_tags.is_some() && !lacks_file;
+        // The updates of older releases do not state the earlier tags, but the history has the removed ones.
+        let is_repeated = |tag: &String| {
+            earlier_listing.tags.contains(tag)
+                || removed_tags.is_some_and(|tags| tags.contains(tag.as_str()))
+        };
+        let stays_removed = was_here && item.is_none() && record.tags.iter().all(is_repeated);
+        if is_only_listed && (stays_removed || is_missing && is_obsolete) {
             skipped_versions.insert(record.name());
             return false;
+        }
+        if was_here && item.is_some() && is_tagged(record) {
+            let tags = record.tags.iter().filter(|tag| is_repeated(tag));
+            repeated_tags.extend(tags.map(|tag| (repository.clone(), tag.clone())));
         }
         if was_imported && is_held {
             record
@@ -97,7 +149,31 @@ pub(super) fn skip_removed(
         }
         true
     });
-    (skipped_versions, preconditions)
+    // An image has a record for each tag, of which a new one may have stayed.
+    for (_, record) in &*artifacts {
+        skipped_versions.remove(&record.name());
+    }
+    UpdatePlan { preconditions, skipped_versions, repeated_tags }
+}
+
+/// Whether `tag` is gone, or leads to another version than `version`, which the operator has chosen with the command `tag`.
+fn is_overruled(ledger: &Ledger, repository: &RepositoryId, tag: &str, version: &str) -> bool {
+    let Some(entry) = ledger.tag(repository, tag).next() else { return true };
+    let item = ledger.item(&repository.version(entry.version.clone()));
+    // That command marks the version, and gives the tag a hold of its own.
+    let owner = tag_owner(&format!("{repository}@{tag}"));
+    *entry.version != *version
+        && item.into_iter().flat_map(Item::holds).any(|hold| hold.owner == owner)
+        && item.into_iter().flat_map(Item::records).any(|record| record.is_retagged)
+}
+
+/// Drops each record of an image that has no tag, if another record has the same image with one.
+fn drop_untagged_copies(artifacts: &mut Vec<RecordWithMirror>) {
+    let records = artifacts.iter().map(|(_, record)| record);
+    let images = records.filter(|record| record.kind.shape() == ArtifactShape::Image);
+    let tagged: BTreeSet<_> =
+        images.filter(|image| is_tagged(image)).map(ArtifactRecord::name).collect();
+    artifacts.retain(|(_, record)| is_tagged(record) || !tagged.contains(&record.name()));
 }
 
 /// Whether an incremental bundle adds at least one version to its predecessors, and the ledger already has every added version. That
@@ -140,6 +216,7 @@ fn earlier_listings<'a>(
     for file in reused.iter().flat_map(|reused| &reused.files) {
         let listing = listings.entry(file.artifact.as_str()).or_default();
         listing.locks.extend(&file.locks);
+        listing.tags.extend(&file.tags);
         listing.was_imported |= is_reimport
             || file.bundle.as_deref().is_some_and(|bundle| imported_bundles.contains(bundle));
     }

@@ -15,7 +15,7 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
 use super::records::{LedgerAdditions, normalize_name, paths_of};
-use crate::bundle::{ImportReport, OpenBundle, repository_of};
+use crate::bundle::{BundleRepair, ImportReport, OpenBundle, repository_of};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
 use crate::keep::{CommandLease, IncompleteBodyPolicy, ResolvedPaths, WantedPaths, resolve};
@@ -37,6 +37,21 @@ pub struct ImportRequest<'a> {
     /// An incremental bundle omits files that earlier bundles delivered. If a version needs such a file and the file is missing, `true`
     /// skips that version and `false` fails the import.
     pub skips_missing: bool,
+    /// What the import may change.
+    pub purpose: ImportPurpose,
+    /// Whether to only check the bundle, and report what the import would do.
+    pub is_dry_run: bool,
+}
+
+/// What an import may change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ImportPurpose {
+    /// It adds the bundle's versions, and moves their branches and tags.
+    Publish,
+    /// It adds the sound files of a folder that also has bad ones. The command fails, so it moves no tag and replaces no kept file.
+    PublishRest,
+    /// It only replaces lost files of kept versions.
+    Repair,
 }
 
 impl Artifacts {
@@ -57,6 +72,10 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<(ImportReport, KeepList), KeepError>> {
         Box::pin(async move {
             self.keeps.detect_unreachable().await;
+            if request.purpose == ImportPurpose::Repair {
+                let report = Box::pin(self.repair_from(proxy, request, stream)).await?;
+                return Ok((report, KeepList::default()));
+            }
             if request.mode == ImportMode::Artifacts {
                 self.keeps.ledger.require_current().await?;
             }
@@ -70,32 +89,102 @@ impl Artifacts {
                 stream,
             ))
             .await?;
+            self.give_main_to_new_models(&mut bundle);
+            if request.purpose == ImportPurpose::PublishRest && self.displaces_content(&bundle) {
+                return Err(KeepError::Conflict(
+                    "nothing is imported, because the folder has bad files, and the rest would replace kept files or hide a stored model; mend or remove the bad files".to_owned(),
+                ));
+            }
+            if request.is_dry_run {
+                return Ok((
+                    Box::pin(self.preview_import(bundle, request)).await?,
+                    KeepList::default(),
+                ));
+            }
             if request.mode == ImportMode::Blobs {
                 let unfinished_key = parking_lot::Mutex::default();
                 Box::pin(bundle.receive(&unfinished_key)).await?;
-                return Ok((Box::pin(bundle.finish(&unfinished_key)).await?, KeepList::default()));
+                Box::pin(bundle.finish(&unfinished_key)).await?;
+                return Ok((bundle.settle(false), KeepList::default()));
             }
-            self.give_main_to_new_models(&mut bundle);
             let (mut lease, mut keep_error) =
                 self.lease_bundle(&wanted_paths(&bundle), request).await?;
-            let replaces_kept_files = !bundle.replaced_keys().is_empty();
-            if let Some(error) =
-                keep_error.take_if(|_| replaces_kept_files || self.hides_kept_model(&bundle))
-            {
+            if let Some(error) = keep_error.take_if(|_| self.displaces_content(&bundle)) {
                 lease.end().await;
                 return Err(error.prefixed_with("nothing is imported"));
             }
-            let import =
-                self.import_with_lease(&mut lease, bundle, request.keep, keep_error.is_some());
+            let import = self.import_with_lease(&mut lease, bundle, request, keep_error.is_some());
             let outcome = Box::pin(import).await;
             lease.end().await;
             let outcome = outcome?;
             keep_error.map_or(Ok(outcome), |error| {
-                Err(error.prefixed_with(
-                    "the bundle is imported, but not kept, and takes no tag from a kept version",
-                ))
+                Err(error.prefixed_with("the bundle is imported, but not kept, and moves no tag"))
             })
         })
+    }
+
+    /// Makes the checks and decisions of an import, and changes nothing.
+    async fn preview_import(
+        &self,
+        mut bundle: OpenBundle<'_>,
+        request: ImportRequest<'_>,
+    ) -> Result<ImportReport, KeepError> {
+        if request.keep.is_some() {
+            let files = self.files_to_lease(&wanted_paths(&bundle)).await;
+            let room = self.keeps.check_capacity(LeasePhase::Storing, &files).await;
+            room.map_err(|error| error.prefixed_with("the bundle could not be kept"))?;
+        }
+        Box::pin(bundle.check()).await?;
+        let mut report = bundle.settle(request.purpose == ImportPurpose::Publish);
+        if request.mode == ImportMode::Artifacts {
+            let mut additions = LedgerAdditions::default();
+            for (site, record) in bundle.artifacts {
+                additions.add_record(
+                    &self.keeps.ledger.read(),
+                    site.route(),
+                    record,
+                    RecordReason::Imported,
+                );
+                tokio::task::consume_budget().await;
+            }
+            report.tags = self.keeps.ledger.read().tag_changes(&additions.into_command());
+        }
+        Ok(report)
+    }
+
+    /// Replaces lost files. The ledger gets only a lease, whose end frees the files of a version that is removed meanwhile.
+    async fn repair_from(
+        &self,
+        proxy: &Proxy,
+        request: ImportRequest<'_>,
+        stream: TransferStream<'_>,
+    ) -> Result<ImportReport, KeepError> {
+        self.keeps.ledger.require_current().await?;
+        let planning =
+            BundleRepair::plan(proxy, &self.keeps, request.operator, request.mode, stream);
+        let mut repair = Box::pin(planning).await?;
+        let files = std::mem::take(&mut repair.files);
+        if request.is_dry_run || files.is_empty() {
+            repair.check().await?;
+            return Ok(repair.report);
+        }
+        let lease =
+            self.keeps.begin_lease(request.requester, LeasePhase::Storing, files.clone()).await?;
+        let keys: BTreeSet<_> = files.iter().map(|file| &file.key).collect();
+        let files: Vec<_> = files.iter().collect();
+        let store_files = Box::pin(async {
+            self.keeps.ledger.read().check_preconditions(&repair.preconditions)?;
+            repair.run(&lease.unfinished_key).await?;
+            self.keeps.lease_and_replicate(&lease, &files, &keys).await
+        });
+        let outcome = lease.renew_during(store_files).await;
+        lease.end().await;
+        outcome.map(|_| repair.report)
+    }
+
+    async fn files_to_lease(&self, wanted_paths: &[WantedPaths]) -> Vec<File> {
+        let resolved_paths = resolve(None, &self.keeps.routes(), wanted_paths).await;
+        resolved_paths.into_iter().flat_map(|paths| paths.files.into_values()).collect()
     }
 
     /// Takes a lease, which registers a bundle's files in the ledger for the duration of the import. If `request.keep` is set, the lease
@@ -106,9 +195,7 @@ impl Artifacts {
         wanted_paths: &[WantedPaths],
         request: ImportRequest<'_>,
     ) -> Result<(CommandLease, Option<KeepError>), KeepError> {
-        let resolved_paths = resolve(None, &self.keeps.routes(), wanted_paths).await;
-        let files: Vec<File> =
-            resolved_paths.into_iter().flat_map(|paths| paths.files.into_values()).collect();
+        let files = self.files_to_lease(wanted_paths).await;
         let mut keep_error = None;
         if request.keep.is_some() {
             match self
@@ -135,17 +222,18 @@ impl Artifacts {
         &self,
         lease: &mut CommandLease,
         mut bundle: OpenBundle<'_>,
-        keep: Option<KeepDuration>,
+        request: ImportRequest<'_>,
         lacks_room: bool,
     ) -> Result<(ImportReport, KeepList), KeepError> {
-        let keep = keep.filter(|_| !lacks_room);
+        let keep = request.keep.filter(|_| !lacks_room);
         if keep.is_none() {
             bundle
+                .update
                 .preconditions
                 .retain(|precondition| matches!(precondition, Precondition::Item(_)));
         }
         // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
-        self.keeps.ledger.read().check_preconditions(&bundle.preconditions)?;
+        self.keeps.ledger.read().check_preconditions(&bundle.update.preconditions)?;
         let owner = HoldOwner::Bundle(bundle.digest.as_str().into());
         let store_files = async {
             if keep.is_some() {
@@ -155,7 +243,8 @@ impl Artifacts {
             if !bundle.replaced_keys().is_empty() {
                 Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
             }
-            let report = Box::pin(bundle.finish(&lease.unfinished_key)).await?;
+            Box::pin(bundle.finish(&lease.unfinished_key)).await?;
+            let report = bundle.settle(!lacks_room && request.purpose == ImportPurpose::Publish);
             let resolved_paths =
                 resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))
                     .await;
@@ -178,9 +267,6 @@ impl Artifacts {
                 record,
                 RecordReason::Imported,
             );
-            if lacks_room {
-                leave_tags_of_kept_versions(&self.keeps.ledger.read(), addition);
-            }
             addition.files = paths.files.into_values().collect();
             let lock_additions = hold
                 .as_ref()
@@ -190,8 +276,9 @@ impl Artifacts {
             keys_with_bodies.extend(paths.keys_with_bodies);
             tokio::task::consume_budget().await;
         }
-        additions.preconditions = bundle.preconditions;
-        Ok((report, self.commit_with_lease(lease, additions, &keys_with_bodies).await?))
+        additions.preconditions = bundle.update.preconditions;
+        let keeps = self.commit_with_lease(lease, additions, &keys_with_bodies).await?;
+        Ok((ImportReport { tags: keeps.tags.clone(), ..report }, keeps))
     }
 
     /// Fails if the commit of `bundle` would be refused now. The reference is exclusive because the bundle's stream is not `Sync`.
@@ -203,7 +290,7 @@ impl Artifacts {
         let wanted_paths = wanted_paths(bundle);
         let resolved_paths = resolve(None, &self.keeps.routes(), &wanted_paths).await;
         let mut additions = LedgerAdditions::default();
-        additions.preconditions.clone_from(&bundle.preconditions);
+        additions.preconditions.clone_from(&bundle.update.preconditions);
         let mut kept_files = Vec::new();
         for ((site, record), paths) in bundle.artifacts.iter().zip(resolved_paths) {
             let item = repository_of(site, record).version(record.version.as_str());
@@ -220,13 +307,15 @@ impl Artifacts {
         Ok(self.keeps.ledger.read().check(&commit)?)
     }
 
-    /// Whether the bundle has an own model whose name would hide kept versions of the service, with all their tags.
-    fn hides_kept_model(&self, bundle: &OpenBundle<'_>) -> bool {
+    /// Whether the bundle replaces kept files, or has an own model whose name hides versions of the service, with all their tags.
+    fn displaces_content(&self, bundle: &OpenBundle<'_>) -> bool {
         let ledger = self.keeps.ledger.read();
-        bundle.artifacts.iter().filter(|(_, model)| model.is_own).any(|(site, model)| {
-            let name = repository_of(site, model);
-            !ledger.is_own_name(&name) && ledger.versions(&name).any(|(_, item)| item.is_held())
-        })
+        let hides_model =
+            bundle.artifacts.iter().filter(|(_, model)| model.is_own).any(|(site, model)| {
+                let name = repository_of(site, model);
+                !ledger.is_own_name(&name) && ledger.versions(&name).next().is_some()
+            });
+        hides_model || !bundle.replaced_keys().is_empty()
     }
 
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
@@ -245,16 +334,6 @@ impl Artifacts {
             }
         }
     }
-}
-
-/// Drops the tags that lead or fall back to another version that is kept, so that clients do not come to depend on evictable files.
-fn leave_tags_of_kept_versions(ledger: &Ledger, Addition { item, tags, .. }: &mut Addition) {
-    let Some(repository) = item.repository() else { return };
-    tags.retain(|tag| {
-        let entries = ledger.tag(repository, &tag.name);
-        let mut versions = entries.map(|entry| repository.version(entry.version.clone()));
-        !versions.any(|id| id != *item && ledger.item(&id).is_some_and(Item::is_held))
-    });
 }
 
 fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {

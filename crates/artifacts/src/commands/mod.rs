@@ -38,7 +38,7 @@ mod verify_report;
 pub use card::ModelCard;
 pub use confirm::Confirmation;
 pub use export::{ExportRequest, PreparedExport};
-pub use import::ImportRequest;
+pub use import::{ImportPurpose, ImportRequest};
 pub use kept_names::KeptNames;
 pub use names::no_match_text;
 pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow};

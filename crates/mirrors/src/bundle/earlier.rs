@@ -32,6 +32,9 @@ pub struct EarlierFile {
     /// The digests of the lock files that need the file, as in [`ArtifactRecord::locks`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locks: BTreeSet<String>,
+    /// The branches and tags of the artifact in the earlier bundle, by which a node tells a repeated tag from a new one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub tags: BTreeSet<String>,
 }
 
 /// A blob that an incremental bundle needs but omits, because an earlier bundle contains it.
@@ -67,6 +70,7 @@ impl EarlierFile {
                 digest: file.digest.to_string(),
                 bundle: None,
                 locks: artifact.locks.clone(),
+                tags: artifact.tags.clone(),
             })
         })
     }

@@ -14,8 +14,10 @@ use hyper::body::{Body as _, Frame, Incoming};
 use serde::Serialize;
 use straightway_artifacts::Requester;
 use straightway_artifacts::bundle::ImportReport;
-use straightway_artifacts::commands::{ExportRequest, ImportRequest, PreparedExport};
-use straightway_artifacts::keep::messages::KeepSummary;
+use straightway_artifacts::commands::{
+    ExportRequest, ImportPurpose, ImportRequest, PreparedExport,
+};
+use straightway_artifacts::keep::messages::{KeepEnd, KeepSummary};
 use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::{BundleError, ImportMode, MAX_VERSION_FILES};
 use straightway_mirrors::record::encoded_path;
@@ -38,7 +40,7 @@ use crate::boxed;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
-use crate::warm::parse_keep_time;
+use crate::warm::{minutes_warning, parse_keep_time};
 
 /// How long an import waits for its next bytes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
@@ -70,6 +72,8 @@ struct ImportResponse {
     /// The artifact versions that were evicted from offline mirrors to make room for the import.
     evicted: BTreeSet<String>,
     warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kept: Option<KeepEnd>,
 }
 
 /// Handles `POST /api/export` by streaming a bundle. If a file is lost during the transfer, the body ends short of its `Content-Length`.
@@ -156,18 +160,34 @@ async fn store(
     let (proxy, mut operator, _permit) = admit(node, head)?;
     let mut mode = ImportMode::Artifacts;
     let mut keep_time = None;
+    let mut unit_warning = None;
     let mut skips_missing = false;
+    let mut purpose = ImportPurpose::Publish;
+    let mut is_dry_run = false;
     for parameter in parameters(head.uri.query().unwrap_or_default()) {
         match parameter? {
             ("host", value) => operator.host = value,
             ("route", value) => operator.route = Some(value),
-            ("blobs", value) if value == "true" => mode = ImportMode::Blobs,
-            ("blobs", _) => return Err(bad_request("blobs takes only true")),
-            ("skip_missing", value) if value == "true" => skips_missing = true,
-            ("skip_missing", _) => return Err(bad_request("skip_missing takes only true")),
-            ("keep", value) => keep_time = Some(parse_keep_time(&value).map_err(bad_request)?),
+            (name @ ("blobs" | "skip_missing" | "dry_run" | "repair" | "bad_files"), value)
+                if value != "true" =>
+            {
+                return Err(bad_request(format!("{name} takes only true")));
+            }
+            ("blobs", _) => mode = ImportMode::Blobs,
+            ("skip_missing", _) => skips_missing = true,
+            ("dry_run", _) => is_dry_run = true,
+            ("repair", _) => purpose = ImportPurpose::Repair,
+            ("bad_files", _) if purpose == ImportPurpose::Repair => {}
+            ("bad_files", _) => purpose = ImportPurpose::PublishRest,
+            ("keep", value) => {
+                keep_time = Some(parse_keep_time(&value).map_err(bad_request)?);
+                unit_warning = minutes_warning(&value);
+            }
             (name, _) => {
-                return Err(unknown_parameter(name, "host, route, keep, skip_missing and blobs"));
+                return Err(unknown_parameter(
+                    name,
+                    "host, route, keep, skip_missing, dry_run, repair, bad_files and blobs",
+                ));
             }
         }
     }
@@ -177,6 +197,32 @@ async fn store(
             "keep takes a time above 0 or forever, and needs names, so not blobs=true",
         ));
     }
+    if purpose == ImportPurpose::Repair && (keep_time.is_some() || skips_missing) {
+        return Err(bad_request(
+            "a repair changes no version and no keep; leave out keep and skip_missing",
+        ));
+    }
+    let request = ImportRequest {
+        operator: &operator,
+        requester,
+        mode,
+        keep: keep_time,
+        skips_missing,
+        purpose,
+        is_dry_run,
+    };
+    let mut response = run_import(node, proxy, request, body).await?;
+    response.warnings.extend(unit_warning);
+    json_response(&response)
+}
+
+async fn run_import(
+    node: &NodeState,
+    proxy: &Proxy,
+    request: ImportRequest<'_>,
+    body: &mut Incoming,
+) -> Result<ImportResponse, Problem> {
+    let ImportRequest { keep, purpose, is_dry_run, .. } = request;
     let bundle = stream::try_unfold(body, |body| async move {
         match timeout(IDLE_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => Ok(Some((frame.into_data().unwrap_or_default(), body))),
@@ -185,11 +231,14 @@ async fn store(
         }
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
-    let stock_before = if is_offline { Some(OfflineSnapshot::capture(node).await) } else { None };
-    let request =
-        ImportRequest { operator: &operator, requester, mode, keep: keep_time, skips_missing };
+    let stock_before =
+        if is_offline && !is_dry_run { Some(OfflineSnapshot::capture(node).await) } else { None };
     let import_result = node.artifacts.import(proxy, request, bundle.boxed()).await;
     match &import_result {
+        _ if is_dry_run => {}
+        Ok((report, _)) if purpose == ImportPurpose::Repair => {
+            tracing::info!(files = report.files, bytes = report.bytes, "repair");
+        }
         Ok((report, _)) => {
             tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
         }
@@ -208,16 +257,17 @@ async fn store(
             None => problem,
         })?;
     let has_no_origin = is_offline || report.artifacts.iter().any(|artifact| artifact.is_own);
-    let is_at_risk = has_no_origin && keep_time.is_none() && mode == ImportMode::Artifacts;
+    let is_at_risk = has_no_origin && keep.is_none() && !report.artifacts.is_empty();
     let replica_warnings =
         keep_report.keeps.iter().filter_map(KeepSummary::warning).take(MAX_LISTED_VERSIONS);
     let warnings = eviction_message
         .into_iter()
-        .chain(skip_warning(&report.skipped))
+        .chain(report_warnings(&report))
         .chain(is_at_risk.then(|| NOT_KEPT_WARNING.to_owned()))
         .chain(replica_warnings)
         .collect();
-    json_response(&ImportResponse { report, evicted: evicted.unwrap_or_default(), warnings })
+    let kept = keep_report.earliest_end();
+    Ok(ImportResponse { report, evicted: evicted.unwrap_or_default(), warnings, kept })
 }
 
 fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String> {
@@ -232,12 +282,33 @@ fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String
     })
 }
 
-fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {
-    let advice = "if you need one, import a bundle that has its files";
-    let names = format_versions(skipped)?;
-    Some(format!(
-        "skipped versions that the node does not have and the update does not bring: {names}; {advice}"
-    ))
+fn report_warnings(report: &ImportReport) -> Vec<String> {
+    let warnings = [
+        (
+            "skipped versions that the node does not have and the update does not bring",
+            &report.skipped,
+            "if you need one, import a bundle that has its files",
+        ),
+        (
+            "skipped tags that this site has removed or set itself, and that the update only lists again",
+            &report.skipped_tags,
+            "if you need one, set it with straightway tag",
+        ),
+        (
+            "the import restores what this site has removed",
+            &report.restored,
+            "remove it again if you do not want it. To only replace lost files, use --repair",
+        ),
+        (
+            "files are still missing from",
+            &report.unrepaired,
+            "repair from an earlier bundle, warm it again, or import a full bundle with --keep, which opens it to all clients",
+        ),
+    ];
+    let texts = warnings.into_iter().filter_map(|(subject, names, advice)| {
+        Some(format!("{subject}: {}; {advice}", format_versions(names)?))
+    });
+    texts.collect()
 }
 
 /// The first [`MAX_LISTED_VERSIONS`] versions as a list for a message. `None` if there are no versions.

@@ -11,7 +11,8 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use serde_json::{Value, json};
 use straightway_artifacts::commands::{
-    ExportRequest, ImportRequest, PruneReport, PruneRequest, VerifyProgress, VerifyReport,
+    ExportRequest, ImportPurpose, ImportRequest, PruneReport, PruneRequest, VerifyProgress,
+    VerifyReport,
 };
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
@@ -171,6 +172,8 @@ impl Node {
             mode: ImportMode::Artifacts,
             keep: time.map(keep_time),
             skips_missing: false,
+            purpose: ImportPurpose::Publish,
+            is_dry_run: false,
         };
         let (_, kept) = self.artifacts.import(&self.proxy, request, arriving.boxed()).await?;
         Ok(kept.keeps)

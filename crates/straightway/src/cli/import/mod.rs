@@ -15,14 +15,20 @@ mod weights;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use clap::Args;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize as _;
 use serde_json::Value;
+use straightway_artifacts::TagChanges;
+use straightway_artifacts::bundle::check_bundle;
+use straightway_artifacts::keep::messages::KeepEnd;
 use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::ImportMode;
 use tokio::sync::mpsc;
@@ -33,10 +39,10 @@ use self::source::{BundleSource, SourceError};
 use super::bundled::format_artifact_line;
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
-use super::listeners;
 use super::output::{TransferBar, escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
-use crate::client::{Progress as _, authority_of};
+use super::{listeners, tag_changes};
+use crate::client::{Client, ClientError, Progress as _, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::count_with_noun;
 
@@ -45,6 +51,7 @@ const MAX_REPORT_BYTES: usize = 64 << 20;
 
 /// Arguments of `import`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct ImportArgs {
     /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout
     #[arg(value_name = "FILE|FOLDER", value_parser = path_parser())]
@@ -61,6 +68,12 @@ pub(super) struct ImportArgs {
     /// Import an update without the versions for which the node lacks files of earlier bundles
     #[arg(long)]
     skip_missing: bool,
+    /// Verify the bundle and show what would change; without a node, only list and verify it
+    #[arg(long)]
+    dry_run: bool,
+    /// Only replace lost or damaged files of kept versions, and change no version, tag or keep
+    #[arg(long, conflicts_with_all = ["keep", "skip_missing"])]
+    repair: bool,
     /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of
     /// its kind]
     #[arg(long, value_name = "ROUTE")]
@@ -84,8 +97,7 @@ impl ImportArgs {
         let (sender, mut receiver) = mpsc::channel(4);
         let upload_bar = bar.clone();
         let chunks = stream::poll_fn(move |cx| receiver.poll_recv(cx))
-            .inspect(move |bytes: &bytes::Bytes| upload_bar.advance(bytes.len() as u64));
-        let body = StreamBody::new(chunks.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
+            .inspect(move |bytes: &Bytes| upload_bar.advance(bytes.len() as u64));
         let (error_sender, mut error_receiver) = tokio::sync::oneshot::channel();
         // Use a plain thread, because the runtime would wait for a `spawn_blocking` task. That task could still be blocked on an idle pipe
         // when the node rejects the import.
@@ -96,16 +108,19 @@ impl ImportArgs {
                 drop(error_sender.send(error));
             }
         });
-        let headers =
-            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"))]);
-        let target = self.request_target(global, mode);
-        let response =
-            client.expect_success(Method::POST, &name, &target, headers, Some(body)).await;
+        let report = if self.dry_run
+            && let Some(address) = silent_address(&client).await
+        {
+            check_without_node(&address, mode, chunks.boxed()).await
+        } else {
+            let target = self.request_target(global, mode, !omitted_files.is_empty());
+            send_to_node(&client, &name, &target, chunks.boxed()).await
+        };
         bar.finish();
         if let Ok(error) = error_receiver.try_recv() {
             return Err(error.into());
         }
-        let mut report: Value = serde_json::from_str(&response?.text(MAX_REPORT_BYTES).await)?;
+        let mut report = report?;
         if let Some(fields) = report.as_object_mut().filter(|_| !omitted_files.is_empty()) {
             fields.insert("left_out".to_owned(), serde_json::json!(omitted_files));
         }
@@ -115,7 +130,13 @@ impl ImportArgs {
         if global.json {
             print_json(&report)?;
         } else if !global.quiet {
-            print_report(&report)?;
+            self.print_report(&report, mode)?;
+        }
+        let tags = TagChanges::deserialize(&report)?;
+        if self.dry_run {
+            tag_changes::print(&tags, true);
+        } else {
+            tag_changes::report(global, &tags);
         }
         for warning in report["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
         {
@@ -125,12 +146,16 @@ impl ImportArgs {
             return Ok(());
         }
         let bad_files = count_with_noun(omitted_files.len(), "bad file");
-        let is_untagged = self.own_name.is_some() && report["artifacts"][0]["tags"][0].is_null();
-        let consequence = if is_untagged { ", so main has not moved" } else { "" };
-        Err(CommandFailure::Error(
-            format!("{name} is imported without {bad_files}{consequence}; see the warnings above")
-                .into(),
-        ))
+        let outcome = if self.dry_run || self.repair {
+            format!("has {bad_files}")
+        } else if mode == ImportMode::Blobs {
+            format!("is imported without {bad_files}")
+        } else {
+            format!(
+                "is imported without {bad_files}, so an existing branch such as main has not moved"
+            )
+        };
+        Err(CommandFailure::Error(format!("{name} {outcome}; see the warnings above").into()))
     }
 
     fn mode(&self) -> Result<ImportMode, String> {
@@ -163,13 +188,51 @@ impl ImportArgs {
         Ok(open_task.await??)
     }
 
-    fn request_target(&self, global: &GlobalOptions, mode: ImportMode) -> String {
+    fn print_report(&self, report: &Value, mode: ImportMode) -> std::io::Result<()> {
+        for artifact in report["artifacts"].as_array().into_iter().flatten() {
+            print_line(&format_artifact_line(artifact))?;
+        }
+        for name in report["repaired"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            print_line(&escape_controls(name))?;
+        }
+        if let Some(bytes) = report["reused_bytes"].as_u64().filter(|bytes| *bytes > 0) {
+            let verb = if self.dry_run { "needs" } else { "reused" };
+            print_line(&format!("{verb} {} of earlier bundles", human_bytes(bytes)))?;
+        }
+        let verb = match (self.repair, self.dry_run) {
+            _ if report["node"] == false => "verified the bundle without a node; it lists",
+            (false, false) => "imported",
+            (false, true) => "verified the bundle; would import",
+            (true, false) => "repaired",
+            (true, true) => "verified the bundle; would repair",
+        };
+        let file_count = &report["files"];
+        let plural = if report["files"] == 1 { "" } else { "s" };
+        let size = human_bytes(report["bytes"].as_u64().unwrap_or_default());
+        let has_no_names = mode == ImportMode::Blobs && !self.repair;
+        let note = if has_no_names { "; a client gets one when the service names it" } else { "" };
+        print_line(&format!("{verb} {file_count} file{plural}, {size}{note}"))?;
+        KeepEnd::deserialize(&report["kept"])
+            .map_or(Ok(()), |end| print_line(&format!("kept {end}")))
+    }
+
+    /// Each option is a parameter, because all releases refuse an unknown one before they read the bundle.
+    fn request_target(
+        &self,
+        global: &GlobalOptions,
+        mode: ImportMode,
+        has_bad_files: bool,
+    ) -> String {
+        let flag = |is_set: bool| is_set.then(|| "true".to_owned());
         let parameters = [
             ("host", authority_of(&global.url)),
             ("route", self.route.clone()),
             ("keep", self.keep.clone()),
-            ("skip_missing", self.skip_missing.then(|| "true".to_owned())),
-            ("blobs", (mode == ImportMode::Blobs).then(|| "true".to_owned())),
+            ("skip_missing", flag(self.skip_missing)),
+            ("blobs", flag(mode == ImportMode::Blobs)),
+            ("dry_run", flag(self.dry_run)),
+            ("repair", flag(self.repair)),
+            ("bad_files", flag(has_bad_files && mode == ImportMode::Artifacts)),
         ];
         let encode_parameter = |(name, value): (&str, Option<String>)| {
             Some(format!("{name}={}", utf8_percent_encode(&value?, NON_ALPHANUMERIC)))
@@ -198,18 +261,43 @@ fn is_folder(path: &Path) -> bool {
     path.as_os_str() != "-" && path.is_dir()
 }
 
-fn print_report(report: &Value) -> std::io::Result<()> {
-    let format_size = |entry: &Value| human_bytes(entry["bytes"].as_u64().unwrap_or_default());
-    let artifacts = report["artifacts"].as_array().map(Vec::as_slice).unwrap_or_default();
-    for artifact in artifacts {
-        print_line(&format_artifact_line(artifact))?;
+/// The address of `client`, if no node takes a connection there.
+async fn silent_address(client: &Client) -> Option<String> {
+    match client.send(Method::GET, "/api/listeners", HeaderMap::new(), None).await {
+        Err(ClientError::Connect { authority, .. }) => Some(authority),
+        _ => None,
     }
-    if let Some(bytes) = report["reused_bytes"].as_u64().filter(|bytes| *bytes > 0) {
-        print_line(&format!("reused {} of earlier bundles", human_bytes(bytes)))?;
+}
+
+async fn check_without_node(
+    address: &str,
+    mode: ImportMode,
+    chunks: BoxStream<'static, Bytes>,
+) -> Result<Value, CommandFailure> {
+    let mut report = serde_json::to_value(check_bundle(mode, chunks.map(Ok).boxed()).await?)?;
+    let warning =
+        format!("no node answers at {address}, so tags, room and earlier bundles are not checked");
+    report["node"] = false.into();
+    report["warnings"] = vec![warning].into();
+    Ok(report)
+}
+
+async fn send_to_node(
+    client: &Client,
+    name: &str,
+    target: &str,
+    chunks: BoxStream<'static, Bytes>,
+) -> Result<Value, CommandFailure> {
+    let body = StreamBody::new(chunks.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
+    let headers =
+        HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"))]);
+    let response = client.expect_success(Method::POST, name, target, headers, Some(body)).await;
+    if let Err(ClientError::Refused { detail, .. }) = &response
+        && let Some((option, _)) = detail.split_once(" is not known here")
+    {
+        let reason =
+            format!("nothing is imported, because the node is too old for {option}; upgrade it");
+        return Err(CommandFailure::Error(reason.into()));
     }
-    let file_count = &report["files"];
-    let plural = if report["files"] == 1 { "" } else { "s" };
-    let note =
-        if artifacts.is_empty() { "; a client gets one when the service names it" } else { "" };
-    print_line(&format!("imported {file_count} file{plural}, {}{note}", format_size(report)))
+    Ok(serde_json::from_str(&response?.text(MAX_REPORT_BYTES).await)?)
 }

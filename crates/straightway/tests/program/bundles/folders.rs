@@ -203,3 +203,21 @@ fn a_published_cache_is_served_offline_without_its_bad_file() {
         [200, 200, 504, 504, 404]
     );
 }
+
+#[test]
+fn a_folder_with_a_bad_file_takes_nothing_from_a_kept_model() {
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    done(run(&node, dir, &["import", "-", "--keep", "1d"], &model_bundle("Acme/m", &["kept"])));
+    let model = dir.join("hub/models--Acme--m");
+    write(&model, &[("refs/main", COMMIT)]);
+    for place in [model.join("snapshots").join(COMMIT), dir.join("m")] {
+        write(&place, &[("0", "new"), ("line\nbreak", "")]);
+    }
+    for words in [&["import", "hub", "--publish"][..], &IMPORT] {
+        assert_refused(&run(&node, dir, words, b""), "bad file");
+        assert_eq!(get(&node, "Acme/m/resolve/main/0").text(), "kept");
+    }
+}

@@ -6,6 +6,7 @@ mod image_shapes;
 mod large;
 mod needed;
 mod output_file;
+mod repairs;
 mod restored_disks;
 mod resumes;
 mod routes;

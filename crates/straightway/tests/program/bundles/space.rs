@@ -79,3 +79,20 @@ fn an_import_without_room_leaves_main_with_the_kept_version() {
     assert_refused(&import(&["own", "--as", "huggingface:org/m"], b""), "nothing is imported");
     assert!(is_kept("own") && is_kept("m"));
 }
+
+#[test]
+fn an_import_without_room_takes_main_from_no_version_and_its_dry_run_fails() {
+    let dir = folder();
+    let origin = Origin::start();
+    let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
+    let import = |flags: &[&str], bundle: &[u8]| {
+        run(&node, dir.path(), &[&["import", "-"], flags].concat(), bundle)
+    };
+    let main = || node.client().get("/huggingface/api/models/org/m").unwrap().json()["sha"].take();
+    done(import(&[], &model_bundle("org/m", &["not kept"])));
+    let before = main();
+    let (bundle, _) = model(&node, "org/m", 101);
+    assert_refused(&import(&["--keep", "forever"], &bundle), "but not kept");
+    assert_eq!(main(), before);
+    assert_refused(&import(&["--keep", "forever", "--dry-run"], &bundle), "--size");
+}

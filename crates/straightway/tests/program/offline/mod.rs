@@ -2,6 +2,7 @@
 mod answers;
 mod exports;
 mod history;
+mod import_plans;
 mod keeping_again;
 mod ledger;
 mod losses;

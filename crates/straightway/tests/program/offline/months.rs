@@ -162,7 +162,7 @@ fn an_update_needs_the_packages_of_its_locks_unless_the_site_has_removed_them() 
 }
 
 #[test]
-fn an_update_skips_a_removed_image_or_tag_but_not_the_default_tag_alone() {
+fn an_update_skips_a_removed_image_or_tag() {
     let sites = Sites::start();
     let old = sites.services.publish(Registry, "demo");
     let new = sites.services.publish(Registry, "demo");
@@ -178,8 +178,7 @@ fn an_update_skips_a_removed_image_or_tag_but_not_the_default_tag_alone() {
 
     sites.import(0);
     sites.offline.run(&["rm", "docker:org/demo:latest"]);
-    assert_refused(&sites.offline, &["import", &sites.path(1, "tar")], "docker:org/demo");
-    let printed = sites.offline.run(&["import", &sites.path(1, "tar"), "--skip-missing"]);
+    let printed = sites.offline.run(&["import", &sites.path(1, "tar")]);
     assert!(printed.contains("acme/m") && printed.matches("docker:").count() == 1, "{printed}");
 }
 

@@ -1,0 +1,237 @@
+//! [`BundleRepair`]: replaces the lost files of kept versions with those of a bundle.
+//!
+//! The ledger says which files belong where, and the bundle only supplies bytes by their digest. So it also mends a later version that
+//! shares a file with one of its own, and cannot bring other bytes, versions or tags.
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use straightway_ledger::{
+    File, FileParts, Item, ItemId, MirrorId, Precondition, RepositoryId, Text,
+};
+use straightway_mirrors::Digest;
+use straightway_mirrors::bundle::{BundleBlob, ImportMode};
+use straightway_mirrors::record::{ArtifactRecord, RecordReason, RecordedFile};
+use straightway_proxy::Proxy;
+use straightway_proxy::keep::{Completeness, KeepablePath};
+use straightway_proxy::transfer::{
+    BundleOperator, EntrySelector, TransferError, TransferMirror, TransferStream,
+};
+
+use super::conflicts::Conflicts;
+use super::destination::ImportDestination;
+use super::import::find_sites;
+use super::input::BundleInput;
+use super::report::ImportReport;
+use super::reuse::RecordWithMirror;
+use super::store::{BundleStore, UnfinishedKey};
+use super::update::repository_of;
+use crate::keep::Keeps;
+
+/// A bundle whose metadata has been read, and the lost files that it can replace.
+pub(crate) struct BundleRepair<'a> {
+    pub(crate) report: ImportReport,
+    /// The ledger's entries of the files to replace.
+    pub(crate) files: Vec<File>,
+    /// The versions of those files, which must not have been removed meanwhile.
+    pub(crate) preconditions: Vec<Precondition>,
+    /// The records of those versions, each with only its lost files.
+    records: Vec<RecordWithMirror>,
+    lost_names: Vec<LostName>,
+    /// The files that the bundle lists, by each of their digests. One that it does not contain has no `blob`.
+    offers: HashMap<Digest, RecordedFile>,
+    /// The keys that have been read back, because versions share files.
+    checked_keys: HashSet<Text>,
+    store: BundleStore,
+    input: BundleInput<'a>,
+}
+
+/// A name entry to store, with its file and its further headers.
+type LostName = (ImportDestination, RecordedFile, Vec<(&'static str, String)>);
+
+impl<'a> BundleRepair<'a> {
+    /// Reads a bundle's metadata, and reads each kept file that the bundle lists back from the disks.
+    pub(crate) async fn plan(
+        proxy: &Proxy,
+        keeps: &Arc<Keeps>,
+        operator: &BundleOperator,
+        mode: ImportMode,
+        stream: TransferStream<'a>,
+    ) -> Result<Self, TransferError> {
+        let (input, contents) = BundleInput::open(mode, stream).await?;
+        let omitted_blobs = contents.reused.into_iter().map(|reused| reused.blob.hex).collect();
+        let mut mirrors = BTreeMap::new();
+        let mut offers = HashMap::new();
+        for (site, record) in find_sites(proxy, operator, contents.artifacts)? {
+            mirrors.insert(repository_of(&site, &record).mirror, site);
+            add_offers(&mut offers, record.files, &omitted_blobs);
+        }
+        let mut repair = Self {
+            report: ImportReport::default(),
+            files: Vec::new(),
+            preconditions: Vec::new(),
+            records: Vec::new(),
+            lost_names: Vec::new(),
+            offers,
+            checked_keys: HashSet::new(),
+            store: BundleStore::new(proxy, keeps, operator.route.is_some()),
+            input,
+        };
+        for (mirror, site) in mirrors {
+            for id in kept_versions(keeps, mirror) {
+                let Some(item) = keeps.ledger.read().item(&id).cloned() else { continue };
+                let records: Vec<_> = item.records().collect();
+                for mut record in records {
+                    record.files = repair.plan_version(&site, &item, &record).await?;
+                    if !record.files.is_empty() {
+                        repair.report.repaired.insert(record.name());
+                        repair.preconditions.push(Precondition::Item(id.clone()));
+                        repair.records.push((site.clone(), record));
+                    }
+                }
+                tokio::task::consume_budget().await;
+            }
+        }
+        Ok(repair)
+    }
+
+    /// Verifies the rest of the bundle, and stores nothing.
+    pub(crate) async fn check(&mut self) -> Result<(), TransferError> {
+        self.input.verify(Vec::new()).await
+    }
+
+    /// Verifies the rest of the bundle, and stores the lost files.
+    pub(crate) async fn run(
+        &mut self,
+        unfinished_key: &UnfinishedKey,
+    ) -> Result<(), TransferError> {
+        let Self { records, lost_names, store, input, .. } = self;
+        let conflicts = Box::pin(Conflicts::find(&store.keeps, &store.holders, records)).await;
+        if let Some(key) = conflicts.kept_keys.iter().next() {
+            return Err(TransferError::Overtaken(key.to_string()));
+        }
+        store.holders.placement = store.keeps.import_placement(Vec::new()).await;
+        while let Some((blob, bytes)) = input.next_blob().await? {
+            let bytes = conflicts.guard(&store.keeps, records, &blob, bytes);
+            store.store_blob(&blob, bytes, unfinished_key).await?;
+        }
+        let mut destinations: Vec<_> = store.bodies.values().flatten().cloned().collect();
+        for (destination, file, headers) in lost_names.drain(..) {
+            destinations.push(store.store_name(destination, &file, headers).await?);
+        }
+        store.confirm_stored(&destinations).await
+    }
+
+    /// Plans the writes for one record of a kept version, and returns the files that they replace.
+    async fn plan_version(
+        &mut self,
+        site: &Arc<TransferMirror>,
+        item: &Item,
+        record: &ArtifactRecord,
+    ) -> Result<Vec<RecordedFile>, TransferError> {
+        let is_public = item.reason() == RecordReason::Imported
+            || record.is_listed_in(&site.route().key_scope());
+        let mut lost_files = Vec::new();
+        for (path, file, entry) in self.offered_files(site, item, record) {
+            let lost = self.lost_parts(&path, &entry).await?;
+            if lost.is_empty() {
+                continue;
+            }
+            let destination =
+                |form| ImportDestination { site: site.clone(), path: path.clone(), form };
+            let name_fields = record.kind.rules().name_fields(record, &file);
+            // A name entry or a package's file serves all clients, whereas the lost one may have needed a login.
+            let adds_readers = !is_public && (lost.name || name_fields.is_none());
+            let needs_body = lost.body || lost.blob || name_fields.is_none();
+            if adds_readers || needs_body && file.blob.is_none() {
+                self.report.unrepaired.insert(record.name());
+                continue;
+            }
+            if let Some(hex) = file.blob.clone().filter(|_| needs_body) {
+                let body = destination(EntrySelector::of(&file));
+                self.store.bodies.entry(hex).or_default().push(body);
+            }
+            if let Some(headers) = name_fields.filter(|_| lost.name) {
+                self.lost_names.push((destination(EntrySelector::Name), file.clone(), headers));
+            }
+            self.report.files += 1;
+            self.report.bytes += file.size;
+            self.files.push(entry);
+            lost_files.push(file);
+        }
+        Ok(lost_files)
+    }
+
+    /// Lists the kept files of `record` that the bundle lists too, each with its path and its entry in `item`.
+    fn offered_files(
+        &mut self,
+        site: &TransferMirror,
+        item: &Item,
+        record: &ArtifactRecord,
+    ) -> Vec<(String, RecordedFile, File)> {
+        let entries: HashMap<_, _> = item.files().map(|entry| (&*entry.key, entry)).collect();
+        let mut offered = Vec::new();
+        for file in record.chosen_files() {
+            let Some(offer) = self.offers.get(&file.digest) else { continue };
+            let file = RecordedFile {
+                blob: offer.blob.clone(),
+                media_type: offer.media_type,
+                ..file.clone()
+            };
+            let count_before = offered.len();
+            for path in record.candidate_paths(&file) {
+                let stem = KeepablePath::relative_to(site.route(), &path).map(|path| path.stem());
+                let entry = stem.and_then(|stem| entries.get(stem.as_str()).copied());
+                offered.extend(entry.map(|entry| (path, file.clone(), entry.clone())));
+            }
+            // A partial backup has never brought the file, so no keep would protect it.
+            if offered.len() == count_before && item.reason() == RecordReason::Imported {
+                self.report.unrepaired.insert(record.name());
+            }
+        }
+        offered
+    }
+
+    /// Returns the parts of a kept file of which no member has a sound copy.
+    async fn lost_parts(&mut self, path: &str, entry: &File) -> Result<FileParts, TransferError> {
+        let keeps = &self.store.keeps;
+        let mut stems = Vec::new();
+        for key in [Some(&entry.key), entry.blob.as_ref()] {
+            let Some(key) = key else { continue };
+            if self.checked_keys.insert(key.clone()) {
+                let check = Box::pin(keeps.read_back(key, &|_| ())).await;
+                check.covers_all(keeps.local_id()).map_err(|reason| {
+                    TransferError::Unverifiable(path.to_owned(), reason.to_string())
+                })?;
+            }
+            stems.push(key.to_string());
+        }
+        let contents = keeps.contents(&stems).await;
+        let has_body =
+            |at: usize| contents.get(at).is_some_and(|stem| stem.part == Completeness::Body);
+        let name = matches!(contents.first(), Some(stem) if stem.is_reachable_by_url());
+        Ok(entry.stored.without(FileParts { name, body: has_body(0), blob: has_body(1) }))
+    }
+}
+
+fn add_offers(
+    offers: &mut HashMap<Digest, RecordedFile>,
+    files: Vec<RecordedFile>,
+    omitted_blobs: &HashSet<String>,
+) {
+    for mut file in files {
+        let blob_digest =
+            file.blob.clone().and_then(|hex| BundleBlob { hex, len: file.size }.digest());
+        file.blob.take_if(|hex| omitted_blobs.contains(hex));
+        for digest in blob_digest.into_iter().chain([file.digest.clone()]) {
+            if offers.get(&digest).is_none_or(|offer| offer.blob.is_none()) {
+                offers.insert(digest, file.clone());
+            }
+        }
+    }
+}
+
+fn kept_versions(keeps: &Keeps, mirror: MirrorId) -> Vec<ItemId> {
+    let ledger = keeps.ledger.read();
+    let versions = ledger.versions_from(RepositoryId::new(mirror, ""));
+    versions.filter(|(_, item)| item.is_held()).map(|(id, _)| id.clone()).collect()
+}

@@ -1,0 +1,378 @@
+//! [`BundleStore`]: writes the files of a bundle and their name entries (URL-to-file mappings) to the caches.
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderName, HeaderValue, StatusCode};
+use parking_lot::Mutex;
+use straightway_mirrors::bundle::{BundleBlob, BundleError, ImportMode, ReusedBlob};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
+use straightway_mirrors::{Algorithm, Digest};
+use straightway_proxy::transfer::{
+    EntrySelector, HolderCall, HolderClient, TransferError, TransferMirror, TransferStream,
+    file_headers,
+};
+use straightway_proxy::{Proxy, ProxyRequest};
+
+use super::conflicts::Conflicts;
+use super::destination::{ImportDestination, place_bodies};
+use super::input::verify_blob;
+use super::reuse::{RecordWithMirror, ReuseSource, missing_files_error};
+use super::staging::Staging;
+use crate::keep::Keeps;
+
+/// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
+const MAX_CONCURRENT_CALLS: usize = 16;
+
+/// The writes of one import or repair.
+pub(super) struct BundleStore {
+    pub(super) holders: HolderClient,
+    pub(super) keeps: Arc<Keeps>,
+    /// The keys of the bodies that were kept or imported before this import.
+    known_keys: HashSet<String>,
+    /// Whether the operator has restricted the import to one route, so that no other route may serve the imported files.
+    is_for_one_route: bool,
+    /// The responses to store for each blob, keyed by the blob's hex digest.
+    pub(super) bodies: BTreeMap<String, Vec<ImportDestination>>,
+    pub(super) conflicts: Conflicts,
+}
+
+/// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
+pub(super) type UnfinishedKey = Mutex<Option<String>>;
+
+impl BundleStore {
+    pub(super) fn new(proxy: &Proxy, keeps: &Arc<Keeps>, is_for_one_route: bool) -> Self {
+        Self {
+            holders: proxy.holders(),
+            keeps: keeps.clone(),
+            known_keys: HashSet::new(),
+            is_for_one_route,
+            bodies: BTreeMap::new(),
+            conflicts: Conflicts::default(),
+        }
+    }
+
+    /// Records in `known_keys` which of the bundle's cache keys the ledger (the list of kept and imported versions) already has. Call this
+    /// before taking the import's lease (eviction protection), which adds all the keys to the ledger.
+    pub(super) async fn record_known_keys(
+        &mut self,
+        artifacts: &[RecordWithMirror],
+        mode: ImportMode,
+    ) {
+        for (_, destination, _) in
+            artifacts.iter().flat_map(|record| body_destinations(record, mode))
+        {
+            if let Ok(request) = self.request(&destination)
+                && self.keeps.ledger.read().uses(request.key())
+            {
+                self.known_keys.insert(request.key().to_owned());
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// Decides where to store each body, and checks that all bodies fit. Returns the total size of the distinct blobs.
+    pub(super) async fn plan(
+        &mut self,
+        artifacts: &[RecordWithMirror],
+        mode: ImportMode,
+    ) -> Result<u64, TransferError> {
+        let mut seen_keys = HashSet::new();
+        let mut total_bytes = 0;
+        for artifact in artifacts {
+            for (hex, destination, len) in body_destinations(artifact, mode) {
+                let request = self.request(&destination)?;
+                // Several paths may map to the same cache key and blob. Store such a body only once.
+                if !seen_keys.insert((request.key().to_owned(), hex.clone())) {
+                    continue;
+                }
+                let destinations = self.bodies.entry(hex).or_default();
+                total_bytes += if destinations.is_empty() { len } else { 0 };
+                destinations.push(destination);
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+        let bodies: Vec<_> = self.bodies.values().flatten().collect();
+        place_bodies(&mut self.holders, &self.keeps, &bodies, mode).await?;
+        Ok(total_bytes)
+    }
+
+    /// Stores a file that an incremental bundle omits because an earlier bundle contained it. Copies the file from `source`, its location
+    /// in the cache. Skips destinations that already have an intact copy.
+    pub(super) async fn reuse(
+        &self,
+        ReusedBlob { blob, files }: &ReusedBlob,
+        source: &ReuseSource,
+        staging: &mut Staging,
+        unfinished_key: &UnfinishedKey,
+    ) -> Result<(), TransferError> {
+        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            if self.has_intact_copy(destination).await? {
+                continue;
+            }
+            let bytes =
+                source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
+            // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
+            // damaged bundle.
+            let outcome = self.store_or_stage(blob, bytes, staging, unfinished_key).await;
+            return outcome.map_err(|error| {
+                if error.status() == StatusCode::BAD_REQUEST {
+                    missing_files_error(files)
+                } else {
+                    error
+                }
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn store_or_stage(
+        &self,
+        blob: &BundleBlob,
+        bytes: TransferStream<'_>,
+        staging: &mut Staging,
+        unfinished_key: &UnfinishedKey,
+    ) -> Result<(), TransferError> {
+        if !self.conflicts.blobs.contains(&blob.hex) {
+            return self.store_blob(blob, bytes, unfinished_key).await;
+        }
+        // Make all checks of `store_blob` now, so that none fails after another file is replaced.
+        let mut digests = vec![blob.digest().ok_or(BundleError::Truncated)?];
+        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
+            self.has_intact_copy(destination).await?;
+            add_digests(&mut digests, digest, &self.request(destination)?);
+        }
+        staging.push(blob, &digests, bytes).await
+    }
+
+    /// Verifies a blob, and stores it under each of its cache keys that lacks an intact copy. The first write consumes the `bytes` stream,
+    /// and later writes read the first copy back.
+    pub(super) async fn store_blob(
+        &self,
+        blob: &BundleBlob,
+        bytes: TransferStream<'_>,
+        unfinished_key: &UnfinishedKey,
+    ) -> Result<(), TransferError> {
+        let blob_digest = blob.digest().ok_or(BundleError::Truncated)?;
+        let mut unread_stream = Some(bytes);
+        let mut first_request = None;
+        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
+            if self.has_intact_copy(destination).await? {
+                continue;
+            }
+            let request = self.request(destination)?;
+            let bytes = match (unread_stream.take(), &first_request) {
+                (Some(bytes), _) => bytes,
+                (None, Some(first_request)) => {
+                    let holder = self.holders.head_holder(first_request, blob.len);
+                    let body =
+                        self.holders.send(holder, first_request, &HolderCall::Read, None).await?;
+                    body.ok_or_else(|| TransferError::Lost(destination.path.clone()))?.1
+                }
+                (None, None) => return Err(TransferError::Interrupted),
+            };
+            let mut digests = vec![blob_digest.clone()];
+            add_digests(&mut digests, digest, &request);
+            let mut headers = file_headers(digest, blob.len);
+            if !request.is_for_shared_body() {
+                headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+            }
+            let _import_guard = self.keeps.register_import(TransferMirror::stem_of(&request));
+            *unfinished_key.lock() = Some(request.key().to_owned());
+            self.holders.store(&request, (&headers, &digests), (blob.len, bytes)).await?;
+            *unfinished_key.lock() = None;
+            first_request.get_or_insert(request);
+        }
+        // Verify the bytes even if no copy had to be stored, so that a damaged bundle is always rejected.
+        let Some(bytes) = unread_stream else { return Ok(()) };
+        verify_blob(blob, Vec::new(), bytes).await
+    }
+
+    /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
+    pub(super) async fn store_names(
+        &self,
+        artifacts: &[RecordWithMirror],
+    ) -> Result<Vec<ImportDestination>, TransferError> {
+        // Invalidate the cached branches and 404s of these repositories, including the copies on other members. While fresh, they would
+        // hide the imported files.
+        let mut roots = BTreeSet::new();
+        for destination in self.bodies.values().flatten() {
+            roots.extend(TransferMirror::root_of(&self.request(destination)?));
+            tokio::task::coop::consume_budget().await;
+        }
+        for root in roots {
+            self.holders.mark_mutable_stale(&root).await;
+        }
+        let mut running_stores = FuturesUnordered::new();
+        let mut destinations = Vec::new();
+        for (site, record) in artifacts {
+            for file in &record.files {
+                if running_stores.len() == MAX_CONCURRENT_CALLS {
+                    destinations.extend(running_stores.try_next().await?);
+                }
+                if let Some(extra_headers) =
+                    record.kind.rules().name_fields(record, file).filter(|_| file.blob.is_some())
+                {
+                    let destination = ImportDestination {
+                        site: site.clone(),
+                        path: record.path_of(file),
+                        form: EntrySelector::Name,
+                    };
+                    running_stores.push(self.store_name(destination, file, extra_headers));
+                }
+            }
+        }
+        while let Some(destination) = running_stores.try_next().await? {
+            destinations.push(destination);
+        }
+        Ok(destinations)
+    }
+
+    pub(super) async fn store_name(
+        &self,
+        destination: ImportDestination,
+        file: &RecordedFile,
+        extra_headers: Vec<(&'static str, String)>,
+    ) -> Result<ImportDestination, TransferError> {
+        let mut headers = file_headers(&file.digest, file.size);
+        headers.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
+        );
+        for (name, value) in extra_headers {
+            headers.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
+        }
+        self.holders
+            .store(&self.request(&destination)?, (&headers, &[]), (0, stream::empty().boxed()))
+            .await?;
+        Ok(destination)
+    }
+
+    /// Fails unless all of these responses are still stored.
+    pub(super) async fn confirm_stored(
+        &self,
+        destinations: &[ImportDestination],
+    ) -> Result<(), TransferError> {
+        for batch in destinations.chunks(MAX_CONCURRENT_CALLS) {
+            let checks: Vec<_> =
+                batch.iter().map(|destination| self.is_stored(destination)).collect();
+            let results = futures_util::future::try_join_all(checks).await?;
+            if let Some(index) = results.iter().position(|is_stored| !is_stored) {
+                return Err(TransferError::Lost(batch[index].path.clone()));
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Whether an undamaged copy of the body is already stored, so that the import can skip it. Reads the copy from disk, because the cache
+    /// index does not show damage and the operator may be importing the bundle as a repair.
+    async fn has_intact_copy(
+        &self,
+        destination: &ImportDestination,
+    ) -> Result<bool, TransferError> {
+        let request = self.request(destination)?;
+        // If the ledger already listed the key, go on even if the assigned member lacks it: others may have intact or damaged copies.
+        if !self.is_stored_at_holder(destination, true).await?
+            && !self.known_keys.contains(request.key())
+        {
+            return Ok(false);
+        }
+        let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
+        match check.covers_all(self.keeps.local_id()) {
+            Ok(true) => self.is_stored(destination).await,
+            Ok(false) => self.is_stored_at_holder(destination, false).await,
+            Err(reason) => {
+                Err(TransferError::Unverifiable(destination.path.clone(), reason.to_string()))
+            }
+        }
+    }
+
+    /// Whether any member stores the response. Asks the member assigned to the key first, and then all members, because the assignment may
+    /// have changed since the response was written.
+    async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
+        let holder_result = self.is_stored_at_holder(destination, false).await;
+        if !matches!(holder_result, Ok(true)) {
+            let request = self.request(destination)?;
+            for holder in self.holders.all() {
+                if let Ok(Some(_)) = self
+                    .holders
+                    .send(holder, &request, &destination.presence_call(false), None)
+                    .await
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        holder_result
+    }
+
+    async fn is_stored_at_holder(
+        &self,
+        destination: &ImportDestination,
+        is_use: bool,
+    ) -> Result<bool, TransferError> {
+        let request = self.request(destination)?;
+        let holder = self.holders.head_holder(&request, destination.len());
+        Ok(self
+            .holders
+            .send(holder, &request, &destination.presence_call(is_use), None)
+            .await?
+            .is_some())
+    }
+
+    fn request(&self, destination: &ImportDestination) -> Result<ProxyRequest, TransferError> {
+        let request = destination.request()?;
+        if self.is_for_one_route {
+            destination.site.require_unshared(&request)?;
+        }
+        Ok(request)
+    }
+}
+
+/// Lists the bodies to store for an artifact, as `(hex digest, destination, length)`.
+fn body_destinations(
+    (site, artifact): &RecordWithMirror,
+    mode: ImportMode,
+) -> Vec<(String, ImportDestination, u64)> {
+    let kind = artifact.kind;
+    let mut destinations = Vec::new();
+    for file in &artifact.files {
+        let Some(hex) = &file.blob else { continue };
+        let mut paths = vec![artifact.path_of(file)];
+        if mode == ImportMode::Blobs {
+            // Skip files that are served without a URL mapping, because a blobs-only import must not give clients access to a file.
+            if kind.rules().name_fields(artifact, file).is_none() {
+                continue;
+            }
+            // Also store the file under `main`, because a file without a SHA-256 is found only under the path that a client requests.
+            let branch = straightway_mirrors::HubRequest::MAIN;
+            if kind.shape() == ArtifactShape::Model
+                && file.digest.algorithm() != Algorithm::Sha256
+                && artifact.tags.contains(branch)
+            {
+                let branch_record =
+                    ArtifactRecord::new(kind, artifact.repository.clone(), branch.to_owned());
+                paths.push(branch_record.path_of(file));
+            }
+        }
+        let destination =
+            |path| ImportDestination { site: site.clone(), path, form: EntrySelector::of(file) };
+        destinations
+            .extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
+    }
+    destinations
+}
+
+/// Adds the digests that a file's record and its URL state, unless `digests` has them.
+fn add_digests(digests: &mut Vec<Digest>, recorded: &Digest, request: &ProxyRequest) {
+    for digest in [recorded.clone()].into_iter().chain(TransferMirror::digest_in(request)) {
+        if !digests.contains(&digest) {
+            digests.push(digest);
+        }
+    }
+}
