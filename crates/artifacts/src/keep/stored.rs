@@ -36,15 +36,21 @@ impl StoredStem<'_> {
 /// Finds the route and path at which clients request `file`. Returns `None` if no route maps to the file's key any more.
 pub(super) fn locate_file(routes: &Routes, file: &File) -> Option<KeepablePath> {
     let (host, path) = file.host_and_path();
-    let locate = |host, path| {
+    let locate = |host: &str, path: &str| {
         KeepablePath::new(routes, host, path)
             .filter(|keepable_path| keepable_path.stem() == *file.key)
     };
-    locate(host, path).or_else(|| {
-        // The route's path may have changed since the file was kept, so derive the current path from the cache key.
+    // The route's path may have changed since the file was kept, so derive the current path from the cache key. One origin may lie below
+    // another, so the longest one comes first.
+    let at_closest_origin = || {
+        let rests =
+            routes.iter().filter_map(|route| Some((route, file.key.strip_prefix(&route.root()?)?)));
+        let (route, rest) = rests.min_by_key(|(_, rest)| rest.len())?;
+        locate(host, &format!("{}{rest}", route.settings.path))
+    };
+    locate(host, path).or_else(at_closest_origin).or_else(|| {
         let new_location = routes.resolve(&file.key, host)?;
-        KeepablePath::new(routes, &new_location.host, &new_location.target)
-            .filter(|keepable_path| keepable_path.stem() == *file.key)
+        locate(&new_location.host, &new_location.target)
     })
 }
 
