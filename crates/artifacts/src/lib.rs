@@ -11,6 +11,7 @@ pub mod bundle;
 pub mod cluster;
 pub mod commands;
 mod error;
+mod fault;
 pub mod history;
 pub mod inventory;
 pub mod keep;
@@ -24,6 +25,7 @@ mod units;
 pub mod warm;
 
 pub use error::KeepError;
+pub use fault::KeepFault;
 pub use ledger::{
     DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, UnexpectedLedger, disk_policy,
 };

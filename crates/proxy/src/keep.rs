@@ -17,6 +17,7 @@ use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
 
+pub use crate::mirror::trial::TrialOutcome;
 pub use crate::store::error::StoreError;
 pub use crate::store::kept::{Completeness, KEPT_ELSEWHERE_MARKER, StemSummary};
 pub use crate::store::key_secret::KeySecret;
@@ -160,6 +161,14 @@ impl KeepablePath {
         };
         let all_paths = index_paths.chain(paths.into_iter().map(on_host));
         all_paths.map(|path| format!("{}{path}", self.route.settings.path)).collect()
+    }
+
+    /// Finds out what a client gets for the path while the origin is down. Outside a mirror, that depends on the client's headers.
+    pub fn try_without_service<'a>(&'a self, proxy: &'a Proxy) -> BoxFuture<'a, TrialOutcome> {
+        Box::pin(async move {
+            let Some(located) = &self.located else { return TrialOutcome::MayNeedLogin };
+            proxy.mirrors.try_without_service(&self.route, &self.uri, located, &self.stem()).await
+        })
     }
 
     /// Makes [`Self::refetch`] fail with the status 429 instead of using the clients' share of a quota.

@@ -64,7 +64,7 @@ pub struct Proxy {
     /// Held while the routes are replaced.
     routes_lock: parking_lot::Mutex<()>,
     xet: XetService,
-    mirrors: Arc<MirrorService>,
+    pub(crate) mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
     store: ResponseStore,
     origins: Arc<OriginService>,

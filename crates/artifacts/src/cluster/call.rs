@@ -351,4 +351,7 @@ pub struct KeepLoss {
     pub bytes: u64,
     /// Whether some of the keep's files are unreachable because no route serves them. Such files count in `files`, even if they are stored.
     pub is_unrouted: bool,
+    /// The text of the [`KeepFault`](crate::KeepFault), unless lost files explain it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
 }

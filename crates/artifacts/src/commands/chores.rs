@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{Action, Command, Expiry, ExpiryTracker, ItemId};
@@ -37,10 +36,9 @@ impl Artifacts {
     #[inline(never)]
     pub fn maintain(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let filter_complete = |versions| self.filter_complete(versions).boxed();
             tokio::join!(
                 Box::pin(self.ledger.maintain()),
-                keep::watch(&self.keeps, &filter_complete),
+                keep::watch(&self.keeps),
                 Box::pin(self.run_expiry()),
                 Box::pin(self.run_ledger_cleanup()),
                 Box::pin(self.watch_members()),

@@ -14,12 +14,15 @@ use straightway_proxy::key::ResponseKey;
 use super::names::no_match_text;
 use super::verify_report::{CheckState, StemHistory, VerifiedArtifact, VerifiedFile, VerifyReport};
 use crate::error::KeepError;
+use crate::fault::KeepFault;
 use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
 use crate::keep::KeptVersions;
 use crate::service::Artifacts;
 
 /// The number of files verified concurrently, so that disk reads overlap with hashing.
 const MAX_CONCURRENT_CHECKS: usize = 4;
+/// The number of versions that are requested as by a client within the timeout of one inventory scan.
+const TRIALS_PER_SCAN: usize = 1000;
 
 /// The progress of `verify` in bytes, counting each file once regardless of its replicas. The total grows if files have to be checked
 /// again.
@@ -110,10 +113,12 @@ impl Verification {
                 self.check(due_stems, progress).await;
                 (current_versions, missing_members) = self.list().await?;
             }
+            let current_versions = self.try_as_client(current_versions).await?;
             let judge = |(id, before)| {
                 self.artifact_report(before, current_versions.get(id), !missing_members.is_empty())
             };
-            let artifacts: Vec<_> = self.selected_versions.iter().map(judge).collect();
+            let mut artifacts: Vec<_> = self.selected_versions.iter().map(judge).collect();
+            artifacts.extend(self.unrouted_reports());
             let is_sound = artifacts.iter().all(|artifact| artifact.state.is_intact());
             Ok(VerifyReport { sound: is_sound, artifacts, missing_members })
         })
@@ -130,6 +135,43 @@ impl Verification {
         }
         current_versions.retain(|id, _| self.selected_versions.contains_key(id));
         Ok((current_versions, missing_members.into_values().collect()))
+    }
+
+    async fn try_as_client(&self, versions: Versions) -> Result<Versions, KeepError> {
+        let mut untried = versions.into_iter().peekable();
+        let mut tried = Versions::new();
+        while untried.peek().is_some() {
+            let mut batch: Vec<_> = untried.by_ref().take(TRIALS_PER_SCAN).collect();
+            let trials = self.artifacts.with_inventory(move |inventory| {
+                for (_, artifact) in &mut batch {
+                    inventory.try_as_client(artifact);
+                }
+                Ok(batch)
+            });
+            tried.extend(trials.await?.0);
+        }
+        // A member that is cut off finds no fault.
+        self.artifacts.ledger.require_current().await?;
+        Ok(tried)
+    }
+
+    /// Reports the kept versions below the given prefixes that no mirror lists, because their route is gone.
+    fn unrouted_reports(&self) -> Vec<VerifiedArtifact> {
+        let listed: HashSet<_> = self.selected_versions.keys().map(|(name, _)| name).collect();
+        let mut losses = self.artifacts.keeps.losses();
+        losses.retain(|loss| {
+            let mut prefixes = self.names.iter().filter(|name| name.ends_with([':', '/', '-']));
+            loss.is_unrouted
+                && !listed.contains(&loss.name)
+                && prefixes.any(|prefix| loss.name.starts_with(prefix))
+        });
+        let reports = losses.into_iter().map(|loss| VerifiedArtifact {
+            name: loss.name,
+            state: CheckState::Missing,
+            advice: Some(KeepFault::Unrouted.to_string()),
+            files: Vec::new(),
+        });
+        reports.collect()
     }
 
     /// Returns the stems (key prefixes) in `versions` that have not passed a check yet, each with its size in bytes.
@@ -269,7 +311,12 @@ impl Verification {
         let state = states.fold(presence, Ord::max);
         let name = before.versioned_name().to_string();
         let failure = histories().find_map(|history| history.last.failures.first_key_value());
-        let remedy = if before.route.settings.offline || before.is_own_model() {
+        let fault = after.and_then(|after| after.fault.as_ref());
+        let needs_import = before.route.settings.offline || before.is_own_model();
+        let has_lost_files = after.is_some_and(|after| after.lost_file_count() > 0);
+        let remedy = if needs_import && has_lost_files && state == CheckState::Missing {
+            "import it again with --repair".to_owned()
+        } else if needs_import {
             "import it again".to_owned()
         } else {
             format!("run straightway warm {name}")
@@ -293,6 +340,7 @@ impl Verification {
             (CheckState::Damaged, _) => Some(format!(
                 "a file has wrong bytes; {member_advice}remove it with rm and {remedy}"
             )),
+            (CheckState::Missing, _) if fault.is_some() => fault.map(ToString::to_string),
             (CheckState::Missing, _) => {
                 Some(format!("a part of it is missing; {member_advice}{remedy}"))
             }

@@ -10,6 +10,8 @@ use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{PullStats, StoredKey};
 use straightway_proxy::route::Route;
 
+use crate::fault::KeepFault;
+
 /// Minimum number of hex digits in an abbreviated commit, as in git.
 const MIN_COMMIT_DIGITS: usize = 7;
 
@@ -49,6 +51,8 @@ pub struct Artifact {
     /// Whether the image's manifest is stored under its tag but not under its digest URL. Docker and containerd request both, so an offline
     /// pull would fail.
     pub lacks_digest_url: bool,
+    /// Why clients do not get this kept version, unless lost files or lists explain that.
+    pub fault: Option<KeepFault>,
     /// The artifact's files, sorted by name. For an image, these are the layers and configurations.
     pub files: Vec<ArtifactFile>,
     /// The stored file lists, descriptions, manifests and index pages. A manifest precedes the manifests that it refers to.
@@ -194,9 +198,9 @@ impl Artifact {
         self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))
     }
 
-    /// Whether every client can pull the artifact while the origin is unavailable. `ls`, `stat` and the health check use this definition.
+    /// Whether every client can pull the artifact while the origin is unavailable.
     pub fn is_complete(&self) -> bool {
-        self.has_all_parts() && !self.lacks_digest_url
+        self.has_all_parts() && !self.lacks_digest_url && self.fault.is_none()
     }
 
     /// Whether the artifact's file lists and files are all stored. Such an artifact can be exported, and its tags do not fall back to an

@@ -10,6 +10,9 @@ use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
 use straightway_proxy::route::{KeyRouteResolver, Route, Routes, place_of};
 
+use super::artifact::Artifact;
+use crate::fault::KeepFault;
+
 /// Access to the artifact data that a node has besides its cached responses: the versions protected from eviction, and their recorded file
 /// lists. All methods may block.
 pub trait Holdings {
@@ -21,6 +24,12 @@ pub trait Holdings {
 
     /// Returns the records (file lists and metadata) of one repository's versions.
     fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>>;
+
+    /// Whether health names a keep of `artifact`.
+    fn is_reported(&self, artifact: &Artifact) -> bool;
+
+    /// Requests a kept artifact as a client would, and returns why that fails. `absent_keys` are its kept keys that no cache has.
+    fn fault_of(&self, artifact: &Artifact, absent_keys: &[String]) -> Option<KeepFault>;
 }
 
 /// A version that is protected from eviction, with the responses that belong to it.

@@ -2,8 +2,7 @@
 //! listing.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use straightway_mirrors::RequestedArtifact;
-use straightway_mirrors::record::{ArtifactShape, RecordReason};
+use straightway_mirrors::record::ArtifactShape;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
 
@@ -122,7 +121,6 @@ impl LossSearch<'_> {
             versions[index].name.version = self.is_image.then(|| pointer.to_owned());
             versions[index].pointers.push(pointer.to_owned());
         }
-        versions[index].has_lost_lists |= is_lost;
     }
 
     /// Returns the files of `keep` that are missing from `artifact.files`, because no stored response mentions them.
@@ -159,23 +157,6 @@ impl LossSearch<'_> {
         kept_paths.filter_map(to_file).collect()
     }
 
-    /// Whether a path that is protected from eviction might still be served after its cached response is lost. The substitute would be a
-    /// ledger record or another cached response. Does not check that the substitute is usable.
-    fn may_have_substitute(&self, keep: &RepositoryKeep, subject: &RequestedArtifact) -> bool {
-        let StoredRepository { preset, records, .. } = self.repository;
-        let mut records = records.iter().filter(|record| record.artifact.version == keep.version);
-        let is_digest = subject.version.as_ref().is_some_and(|version| version.contains(':'));
-        if !preset.has_blobs() {
-            // A package file has no substitute, because a file with the same name at another index has a different URL. Only an imported
-            // version's metadata has one.
-            return subject.file.is_none()
-                && records.any(|record| record.reason == RecordReason::Imported);
-        }
-        subject.file.is_some()
-            || pointer_in(*preset, subject).is_some()
-            || !is_digest && records.next().is_some()
-    }
-
     /// Flags the files of `artifact` as kept or lost according to `keep`, and adds the kept cache keys to the artifact.
     fn mark_kept_and_lost(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
         for path in &keep.paths {
@@ -195,7 +176,6 @@ impl LossSearch<'_> {
                 let may_be_lost = is_absent || self.is_image && response.was_stored;
                 artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
             }
-            artifact.has_lost_lists |= is_absent && !self.may_have_substitute(keep, subject);
             if artifact.has_version(pointer_in(self.repository.preset, subject)) {
                 artifact.keys.extend(self.keys_of(path).iter().map(|key| key.key.clone()));
                 artifact.absent_keys.extend(is_absent.then(|| key.clone()));

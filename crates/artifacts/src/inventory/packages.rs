@@ -33,12 +33,12 @@ pub(super) async fn list_versions(
             (version, _) => documents.entry(version).or_default().push(key),
         }
     }
-    // Only imported versions count as listed without a stored index page. Other recorded versions are shown only to clients that can read a
-    // stored page.
-    let imported_versions =
-        repository.records.iter().filter(|record| record.reason == RecordReason::Imported);
-    let imported_versions: HashSet<_> =
-        imported_versions.map(|record| &record.artifact.version).collect();
+    // Other recorded versions are shown only to clients that can read a stored page.
+    let public_records = repository.records.iter().filter(|record| {
+        record.reason == RecordReason::Imported || !record.artifact.page_scopes.is_empty()
+    });
+    let public_versions: HashSet<_> =
+        public_records.map(|record| &record.artifact.version).collect();
     let kept_paths: HashSet<_> = repository
         .keeps
         .iter()
@@ -52,7 +52,7 @@ pub(super) async fn list_versions(
         artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
-            || imported_versions.contains(&version)
+            || public_versions.contains(&version)
             || !repository.preset.has_index_pages();
         for key in pages.chain(documents.get(&Some(version)).into_iter().flatten()) {
             artifact.keys.push(key.key.clone());

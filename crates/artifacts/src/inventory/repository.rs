@@ -66,6 +66,7 @@ impl StoredRepository {
             is_listed: false,
             has_lost_lists: false,
             lacks_digest_url: false,
+            fault: None,
             files: Vec::new(),
             documents: Vec::new(),
             keys: Vec::new(),

@@ -2,7 +2,6 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use straightway_ledger::{ItemId, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::key::ResponseKey;
@@ -95,22 +94,19 @@ impl<'a> Inventory<'a> {
             .for_each_artifact(&ArtifactName::all(kind), visit)
     }
 
-    /// Whether the version with the ledger ID `id` is fully stored. An image with several tags must be complete under every tag.
-    pub(crate) fn is_complete(&self, id: &ItemId) -> Result<bool, InventoryError> {
-        let ItemId::Version(RepositoryId { mirror, name }, version) = id else { return Ok(false) };
-        let Some(kind) = mirror.preset() else { return Ok(false) };
-        let name = ArtifactName {
-            kind,
-            repository: name.to_string(),
-            version: Some(version.to_string()),
-            is_beginning: false,
-        };
-        let mut completeness = Vec::new();
-        self.for_each_artifact(&name, |artifact| {
-            let is_at_mirror = artifact.route.root().is_some_and(|root| root == *mirror.root);
-            completeness.extend(is_at_mirror.then(|| artifact.is_complete()));
-        })?;
-        Ok(!completeness.is_empty() && !completeness.contains(&false))
+    /// Requests a kept artifact as a client would, and notes why that fails. A scan does so by itself only if a response is absent or
+    /// health names the artifact.
+    pub fn try_as_client(&self, artifact: &mut Artifact) {
+        if artifact.lost_file_count() > 0 || artifact.has_lost_lists {
+            return;
+        }
+        let absent_keys: Vec<_> = artifact.absent_keys.iter().map(|key| key.key.clone()).collect();
+        match self.holdings.fault_of(artifact, &absent_keys) {
+            Some(fault) if fault.may_be_loss() && !absent_keys.is_empty() => {
+                artifact.has_lost_lists = true;
+            }
+            fault => artifact.fault = fault,
+        }
     }
 
     /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
@@ -188,10 +184,14 @@ impl<'a> Inventory<'a> {
                 self.caches,
                 chunk.iter().map(|repository| list_versions(repository, &batch, self.caches)),
             )?;
-            chunk
-                .iter()
-                .zip(version_lists)
-                .for_each(|(repository, versions)| visit(repository, versions));
+            for (repository, mut versions) in chunk.iter().zip(version_lists) {
+                for artifact in &mut versions {
+                    if !artifact.absent_keys.is_empty() || self.holdings.is_reported(artifact) {
+                        self.try_as_client(artifact);
+                    }
+                }
+                visit(repository, versions);
+            }
         }
     }
 

@@ -19,11 +19,18 @@ impl KnownLosses {
     pub(super) fn all(&self) -> Vec<KeepLoss> {
         let mut totals = BTreeMap::<String, KeepLoss>::new();
         for loss in self.local.borrow().iter().flatten().chain(&*self.remote.lock()) {
-            let sum = totals.entry(loss.name.clone()).or_default();
+            let sum = totals
+                .entry(loss.name.clone())
+                .or_insert_with(|| KeepLoss { fault: loss.fault.clone(), ..KeepLoss::default() });
+            // Only one member finds a lost file, and the others see its effect.
+            sum.fault.take_if(|_| loss.fault.is_none());
             sum.files = sum.files.saturating_add(loss.files);
             sum.bytes = sum.bytes.saturating_add(loss.bytes);
             sum.is_unrouted |= loss.is_unrouted;
         }
-        totals.into_iter().map(|(name, sum)| KeepLoss { name, ..sum }).collect()
+        totals
+            .into_iter()
+            .map(|(name, sum)| KeepLoss { name, files: sum.files.max(1), ..sum })
+            .collect()
     }
 }

@@ -14,6 +14,7 @@
 //! | `answers.rs` | answers the calls of other members |
 //! | `replicas/` | moves the files to the voters that are to hold them |
 //! | `stored.rs`, `losses.rs` | what has to be stored of a kept file, and what is not |
+//! | `trial.rs` | makes a client's requests for a kept version, for health, `ls` and `verify` |
 //! | `scrub/` | reads kept files back from the disks |
 //! | `verify/`, `fingerprint.rs` | checks and mends all replicas of some files while an operator waits |
 //! | `watch/` | the loop that finds, reports and repairs losses |
@@ -34,6 +35,7 @@ mod scrub;
 mod service;
 mod stored;
 mod strays;
+mod trial;
 mod verify;
 mod versions;
 mod views;
@@ -44,6 +46,7 @@ pub(crate) use leftovers::IncompleteBodyPolicy;
 pub(crate) use names::{add_removed, hold_for_tag, owner_of};
 pub(crate) use resolve::{ResolvedPaths, WantedPaths, resolve};
 pub use service::Keeps;
+pub(crate) use trial::{ClientTrials, TrialFailure};
 pub(crate) use verify::StemCheck;
 pub use versions::KeptVersions;
 pub(crate) use views::versions_of;

@@ -2,14 +2,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use straightway_ledger::{File, Item, ItemId, Ledger};
+use straightway_ledger::{File, Item, ItemId, Ledger, Text};
 use straightway_mirrors::ArtifactName;
 
 use super::messages::{HoldSummary, ReplicaShortage};
 use super::names::{is_same_repository, matches_artifact};
 use super::views::{end_ms, hold_summary, keep_name, versions_of};
-use crate::inventory::{Artifact, KeptResponse, KeptVersion};
-use crate::ledger::SiteLedger;
+use crate::inventory::{Artifact, ArtifactFile, KeptResponse, KeptVersion};
+use crate::ledger::{DAMAGED_LEDGER, SiteLedger};
 
 /// A view of the ledger for looking up whether and how long artifacts are kept.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub struct KeptVersions {
     /// The IDs of kept artifacts that the ledger stores as plain lists of paths, keyed by lowercase repository name. An artifact is stored
     /// this way if its mirror is unknown, or is of a type that does not record versions.
     path_items: HashMap<String, Vec<ItemId>>,
+    /// The IDs of the keeps that are named by a path, by the keys of their files.
+    items_by_key: HashMap<Text, Vec<ItemId>>,
     /// The replica shortage of each under-replicated keep, by the keep's name. A keep is an entry that protects an artifact or path from
     /// eviction.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
@@ -29,15 +31,20 @@ impl KeptVersions {
         shortages: Arc<BTreeMap<String, ReplicaShortage>>,
     ) -> Self {
         let mut path_items = HashMap::<_, Vec<_>>::new();
+        let mut items_by_key = HashMap::<_, Vec<_>>::new();
         for (id, item) in ledger.read().paths() {
             if let Some(name) = artifact_name(item) {
                 path_items
                     .entry(name.repository.to_ascii_lowercase())
                     .or_default()
                     .push(id.clone());
+            } else if keep_name(item).is_some_and(|name| **name != *DAMAGED_LEDGER) {
+                for file in item.files() {
+                    items_by_key.entry(file.key.clone()).or_default().push(id.clone());
+                }
             }
         }
-        Self { ledger, path_items, shortages }
+        Self { ledger, path_items, items_by_key, shortages }
     }
 
     /// Returns the sequence number of the ledger's latest change.
@@ -123,22 +130,47 @@ impl KeptVersions {
         versions_of(&ledger, name).chain(paths).filter_map(version).collect()
     }
 
-    fn items_for<'a>(&self, ledger: &'a Ledger, artifact: &'a Artifact) -> Vec<&'a Item> {
+    /// Whether a keep that is named by a path protects this file of a package.
+    pub fn is_kept_by_path(&self, file: &ArtifactFile) -> bool {
+        file.stem().is_some_and(|stem| self.items_by_key.contains_key(stem))
+    }
+
+    /// Returns the ID and the name of each keep of `artifact` at its own mirror.
+    pub(crate) fn keeps_of(&self, artifact: &Artifact) -> Vec<(ItemId, Text)> {
+        let ledger = self.ledger.read();
+        let root = artifact.route.root().unwrap_or_default();
+        let mut entries = self.entries_for(&ledger, artifact);
+        entries.retain(|(id, _)| id.repository().is_none_or(|name| *name.mirror.root == *root));
+        entries
+            .into_iter()
+            .filter_map(|(id, item)| Some((id.clone(), keep_name(item)?.clone())))
+            .collect()
+    }
+
+    fn items_for<'a>(&'a self, ledger: &'a Ledger, artifact: &'a Artifact) -> Vec<&'a Item> {
+        self.entries_for(ledger, artifact).into_iter().map(|(_, item)| item).collect()
+    }
+
+    fn entries_for<'a>(
+        &'a self,
+        ledger: &'a Ledger,
+        artifact: &'a Artifact,
+    ) -> Vec<(&'a ItemId, &'a Item)> {
         let ArtifactName { kind, repository, .. } = &artifact.name;
         let spellings = [repository.as_str()].into_iter().chain(kind.short_name(repository));
         let paths = spellings
             .filter_map(|spelling| self.path_items.get(&spelling.to_ascii_lowercase()))
             .flatten();
         let is_this_version = |id: &ItemId| matches!(id, ItemId::Version(_, version) if artifact.has_version(Some(version)));
-        let versions = versions_of(ledger, &artifact.name)
-            .filter(|(id, _)| is_this_version(id))
-            .map(|(_, item)| item);
-        let items = versions.chain(paths.filter_map(|id| ledger.item(id)));
-        items
-            .filter(|item| {
-                artifact_name(item).is_some_and(|name| matches_artifact(&name, artifact))
-            })
-            .collect()
+        let versions = versions_of(ledger, &artifact.name).filter(|(id, _)| is_this_version(id));
+        let with_item = |id: &'a ItemId| Some((id, ledger.item(id)?));
+        let named = versions.chain(paths.filter_map(with_item)).filter(|(_, item)| {
+            artifact_name(item).is_some_and(|name| matches_artifact(&name, artifact))
+        });
+        // One file is a usable package, but no usable model or image.
+        let files = artifact.files.iter().take_while(|_| !kind.has_blobs());
+        let by_path = files.filter_map(|file| self.items_by_key.get(file.stem()?)).flatten();
+        named.chain(by_path.filter_map(with_item)).collect()
     }
 }
 

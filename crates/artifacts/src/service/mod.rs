@@ -1,11 +1,12 @@
 //! [`Artifacts`]: the crate's entry point. Combines kept files, artifact records and the inventory, and answers the proxy's queries.
+mod holdings;
 mod member;
 mod proxy_view;
 mod revocations;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{ItemId, Ledger, MirrorId, RepositoryId};
@@ -20,12 +21,13 @@ use straightway_proxy::{
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use self::holdings::NodeHoldings;
 use self::proxy_view::ProxyMembership;
 use self::revocations::RevocationRecorder;
 use crate::cluster::ClusterLink;
 use crate::error::KeepError;
-use crate::inventory::{Holdings, Inventory, KeptVersion, MissingMember, SiteCaches};
-use crate::keep::{Keeps, KeptVersions, versions_of};
+use crate::inventory::{Inventory, MissingMember, SiteCaches};
+use crate::keep::Keeps;
 use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys, time_allowance};
 
 pub use member::LocalMember;
@@ -37,9 +39,6 @@ const MAX_CONCURRENT_SCANS: usize = 2;
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
 /// Timeout for an inventory scan that a client request needs.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The number of incomplete versions after which the health check stops checking, and assumes that the rest are incomplete too. This keeps
-/// the report prompt after a disk is lost.
-const MAX_INCOMPLETE: usize = 256;
 
 /// The models, images and packages of a node or its cluster.
 #[derive(Debug)]
@@ -49,16 +48,7 @@ pub struct Artifacts {
     pub(crate) ledger: Arc<SiteLedger>,
     operator_permits: Arc<Semaphore>,
     client_permits: Arc<Semaphore>,
-    health_permits: Arc<Semaphore>,
     revocations: RevocationRecorder,
-}
-
-/// Gives one inventory scan access to the node's kept versions and artifact records.
-struct NodeHoldings {
-    keeps: Arc<Keeps>,
-    /// The kept versions, used to detect lost files. `None` for a scan that does not report losses, which avoids the cost of building this
-    /// view.
-    kept_versions: Option<KeptVersions>,
 }
 
 impl Artifacts {
@@ -81,7 +71,6 @@ impl Artifacts {
                 keeps: Keeps::open(ledger.clone()).await,
                 operator_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
                 client_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
-                health_permits: Arc::new(Semaphore::new(1)),
                 revocations: RevocationRecorder::new(ledger.clone()),
                 ledger,
             }))
@@ -128,32 +117,6 @@ impl Artifacts {
             .map_err(|_| InventoryError::Refused(timeout_message.into()))?
     }
 
-    /// Filters `versions` to those confirmed to be [complete](crate::inventory::Artifact::is_complete). Versions left unchecked because of
-    /// an error or a limit are omitted.
-    pub(crate) async fn filter_complete(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
-        let work = |inventory: Inventory<'_>| {
-            // Stop at half the timeout, so that the results gathered so far are returned before it expires.
-            let deadline = Instant::now() + OPERATOR_TIMEOUT / 2;
-            let mut complete_versions = BTreeSet::new();
-            for (checked_count, id) in versions.into_iter().enumerate() {
-                if checked_count - complete_versions.len() == MAX_INCOMPLETE
-                    || Instant::now() > deadline
-                {
-                    break;
-                }
-                if inventory.is_complete(&id).unwrap_or(false) {
-                    complete_versions.insert(id);
-                }
-            }
-            Ok(complete_versions)
-        };
-        match timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.health_permits, true, work)).await
-        {
-            Ok(Ok((complete_versions, _))) => complete_versions,
-            _ => BTreeSet::new(),
-        }
-    }
-
     async fn run_inventory<T: Send + 'static>(
         &self,
         semaphore: &Arc<Semaphore>,
@@ -173,31 +136,10 @@ impl Artifacts {
             // Listing the keys is only the first step of a scan.
             let allowance = time_allowance(&keeps.ledger.copy) / 4;
             let caches = SiteCaches::new(local_cache, keeps.cluster().cloned(), allowance);
-            let holdings =
-                NodeHoldings { kept_versions: reports_losses.then(|| keeps.versions()), keeps };
+            let holdings = NodeHoldings::new(keeps, reports_losses);
             Ok((work(Inventory::new(&caches, &holdings))?, caches.missing_members()))
         });
         task.await.unwrap_or(Err(InventoryError::Unreadable))
-    }
-}
-
-impl Holdings for NodeHoldings {
-    fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion> {
-        self.kept_versions.as_ref().map(|kept| kept.candidates_for(name)).unwrap_or_default()
-    }
-
-    fn recorded(&self, name: &ArtifactName) -> Vec<String> {
-        let ledger = self.keeps.ledger.read();
-        let recorded_versions = versions_of(&ledger, name)
-            .take_while(|_| self.kept_versions.is_some())
-            .filter(|(_, item)| item.is_recorded());
-        let repositories: BTreeSet<_> =
-            recorded_versions.filter_map(|(id, _)| Some(&id.repository()?.name)).collect();
-        repositories.into_iter().map(ToString::to_string).collect()
-    }
-
-    fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        self.keeps.records.read_uncached(name)
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) mod lookup;
 mod pass;
 mod plan;
 mod relay;
-mod respond;
+pub(crate) mod respond;
 pub(crate) mod response;
 pub(crate) mod revoke;
 pub(crate) mod service;

@@ -67,6 +67,7 @@ pub(crate) mod service;
 pub(crate) mod steps;
 mod tables;
 pub mod transfer;
+pub(crate) mod trial;
 mod versions;
 pub(crate) mod visit;
 pub(crate) mod xet;

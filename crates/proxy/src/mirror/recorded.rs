@@ -13,6 +13,7 @@ use straightway_mirrors::record::{
 use straightway_mirrors::{ArtifactName, HubRepository, StorageForm, UpstreamLocation};
 
 use super::reader::{MirrorReader, NodePath};
+use super::steps::StepSource;
 use super::tables::RecordTable;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
@@ -84,11 +85,16 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
-    /// routes are reloaded.
-    pub(super) fn result_cache_key(&self) -> (&str, [u64; 3]) {
+    /// routes are reloaded. Clients do not get the results of a dry run, which may not see the caches of other members.
+    pub(super) fn result_cache_key(&self) -> (&str, bool, [u64; 3]) {
         let MirrorReader { mirrors, client_request, .. } = self.reader;
         let purge_count = mirrors.in_flight.purge_count();
-        (&self.root, [self.records.generation, purge_count, client_request.route.table_id])
+        let is_dry_run = matches!(self.reader.source, StepSource::DryRun(_));
+        (
+            &self.root,
+            is_dry_run,
+            [self.records.generation, purge_count, client_request.route.table_id],
+        )
     }
 
     /// The record of a version, if the client may see it.

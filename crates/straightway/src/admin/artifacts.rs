@@ -30,6 +30,8 @@ use crate::state::NodeState;
 const DEFAULT_LIMIT: usize = 1000;
 /// Maximum number of rows in a response. A row takes about 500 bytes.
 pub(crate) const MAX_LIMIT: usize = 100_000;
+/// The number of rows that a list requests as a client would. For further ones, it relies on the same requests of health.
+const MAX_TRIALS: usize = 200;
 
 pub(super) async fn answer(
     node: &Arc<NodeState>,
@@ -91,9 +93,12 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         let mut list = ArtifactList::default();
         let all_names = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
         for name in name.map_or_else(all_names, |name| vec![name]) {
-            inventory.for_each_artifact(&name, |artifact| {
+            inventory.for_each_artifact(&name, |mut artifact| {
                 if search.is_empty() || matches_search(&artifact, &search) {
                     list.total += 1;
+                    if list.total <= limit.min(MAX_TRIALS) {
+                        inventory.try_as_client(&mut artifact);
+                    }
                     list.artifacts.extend((list.total <= limit).then(|| {
                         ArtifactRow::from_artifact(artifact, includes_files, &kept_versions)
                     }));

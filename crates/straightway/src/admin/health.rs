@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use straightway_artifacts::keep::messages::{KeepLoss, ReplicaShortage};
-use straightway_artifacts::{DAMAGED_LEDGER, UnexpectedLedger};
+use straightway_artifacts::{DAMAGED_LEDGER, KeepFault, UnexpectedLedger};
 use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
@@ -283,27 +283,29 @@ impl Health {
     }
 
     fn check_keeps(&mut self, losses: &[KeepLoss]) {
-        for KeepLoss { name, files, is_unrouted, .. } in losses.iter().take(MAX_LISTED_LOSSES) {
+        for KeepLoss { name, files, is_unrouted, fault, .. } in
+            losses.iter().take(MAX_LISTED_LOSSES)
+        {
             let text = if name == DAMAGED_LEDGER {
                 format!(
                     "both copies of the ledger are damaged, so the node does not know its keeps and own models; all their files stay protected. \
                      Restore the cache file, or import and keep them again. Then release the rest with DELETE /api/keeps?name={name}"
                 )
+            } else if let Some(fault) = fault {
+                format!("{name} is kept, but {fault}")
             } else if *is_unrouted {
-                format!(
-                    "{name} is kept, but no route leads to its files; restore the route with its path and origin"
-                )
+                format!("{name} is kept, but {}", KeepFault::Unrouted)
             } else {
                 let files = count_with_noun(files, "kept file");
                 format!(
-                    "{name} has lost {files}; bring back a disk or member that is away, or import or warm it again"
+                    "{name} has lost {files}; bring back a disk or member that is away, run straightway import --repair with its bundle or folder, or warm it again"
                 )
             };
             self.add(HealthStatus::Degraded, ReasonKind::Keep, name, &text);
         }
         if let Some(omitted_count @ 1..) = losses.len().checked_sub(MAX_LISTED_LOSSES) {
             let text = format!(
-                "files of {} are lost too; straightway ls KIND: shows them",
+                "clients do not get {} either; straightway ls KIND: shows them",
                 count_with_noun(omitted_count, "further keep")
             );
             self.add(HealthStatus::Degraded, ReasonKind::Keep, "", &text);

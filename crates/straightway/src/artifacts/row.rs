@@ -76,6 +76,9 @@ pub(crate) struct KeptState {
     pub(crate) lost: bool,
     /// Whether the version's mirror is offline, and so cannot fetch missing files.
     pub(crate) offline: bool,
+    /// Why clients do not get the kept version although nothing is lost, with the remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fault: Option<String>,
 }
 
 /// One file of a version.
@@ -115,6 +118,7 @@ impl KeptState {
             lost_files,
             lost: lost_files > 0 || artifact.has_lost_lists,
             offline: artifact.route.settings.offline,
+            fault: artifact.fault.as_ref().map(ToString::to_string),
         }
     }
 
@@ -124,8 +128,9 @@ impl KeptState {
         let recovery_hint =
             if self.lost { "bring back any disk or member that is away, or " } else { "" };
         if self.offline {
+            let flag = if self.lost_files > 0 { " with --repair" } else { "" };
             return format!(
-                "{recovery_hint}import a bundle that has it, because the node is offline"
+                "{recovery_hint}import a bundle that has it{flag}, because the node is offline"
             );
         }
         let name = if self.lost { versioned_name.to_owned() } else { input_name.to_string() };
@@ -135,11 +140,14 @@ impl KeptState {
 
 impl ArtifactRow {
     pub(crate) fn from_artifact(
-        artifact: Artifact,
+        mut artifact: Artifact,
         include_files: bool,
         kept_versions: &KeptVersions,
     ) -> Self {
         let until_ms = kept_versions.until_ms(&artifact);
+        for file in artifact.files.iter_mut().filter(|_| until_ms.is_some()) {
+            file.is_kept |= kept_versions.is_kept_by_path(file);
+        }
         let file = |file: &ArtifactFile| FileRow {
             name: file.name.clone(),
             path: format!("{}{}", artifact.route.settings.path, file.path),

@@ -209,6 +209,10 @@ pub(super) async fn describe(
         }
     }
     let Some(row) = rows.iter().find(|row| !row.complete) else { return Ok(()) };
+    if let Some(fault) = &row.state.fault {
+        let message = format!("{} is kept, but {}", row.versioned_name, escape_controls(fault));
+        return Err(CommandFailure::Error(message.into()));
+    }
     let missing_count = row.files.iter().flatten().filter(|file| file.missing.is_some()).count();
     let problem =
         match (row.state.lost_files, missing_count.saturating_sub(row.state.omitted_files)) {
@@ -398,6 +402,9 @@ fn format_completeness(row: &ArtifactRow) -> String {
             format!("no ({} lost)", count_with_noun(row.state.lost_files, "file"))
         }
         _ if row.state.lost => "no (list lost)".to_owned(),
+        _ if row.state.fault.is_some() && row.bytes <= Some(row.stored_bytes) => {
+            "no (not served)".to_owned()
+        }
         // Cap the percentage at 99, because the artifact is incomplete.
         Some(bytes) => format!(
             "no ({} %)",

@@ -1,22 +1,20 @@
-//! Scans the kept files that this node is responsible for, to find those that no member has any more.
+//! Scans the kept files that this node is responsible for, to find those that no member has any more, or that clients do not get.
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use straightway_ledger::{Action, Command, File, ItemId, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StoreError;
 
 use crate::cluster::LedgerSyncState;
+use crate::fault::KeepFault;
 use crate::keep::members::MAX_CONCURRENT_READS;
 use crate::keep::service::Keeps;
 use crate::keep::stored::{StoredStem, locate_file, stored_stems};
+use crate::keep::trial::{ClientTrials, TrialFailure};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
-
-/// A callback that takes a list of versions and returns the complete ones, which clients can pull even while the origin is unavailable.
-pub(crate) type CompleteVersionFilter<'a> =
-    dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
 
 /// The missing files of one kept ledger item (a version or a set of paths).
 #[derive(Debug, Default, PartialEq)]
@@ -31,6 +29,7 @@ pub(super) struct ItemDamage {
     /// Whether clients can still pull the whole item, because the lost responses can be served from its ledger record or from other
     /// responses.
     pub(super) is_complete: bool,
+    pub(super) fault: Option<KeepFault>,
 }
 
 /// Updates for the ledger: maps a kept file's cache key to its current purge tags, if the ledger lists different tags.
@@ -44,11 +43,12 @@ impl ItemDamage {
     }
 }
 
-/// Scans the kept `items` for lost files, and returns the damaged items. Returns `None` if this member is out of date.
+/// Scans the kept `items` for lost files, and returns the damaged items. Those with losses, and those in `to_try`, are requested
+/// as by a client. Returns `None` if this member is out of date, or its disk is stalled.
 pub(super) async fn scan_for_damage(
     keeps: &Keeps,
-    filter_complete: &CompleteVersionFilter<'_>,
     items: &ItemSelection,
+    to_try: &ItemSelection,
 ) -> Result<Option<BTreeMap<ItemId, ItemDamage>>, StoreError> {
     let is_in_doubt = keeps.responses.missed_purge_count().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
@@ -58,23 +58,30 @@ pub(super) async fn scan_for_damage(
     let mut damaged_items = BTreeMap::new();
     let mut new_tags = NewTags::new();
     let mut next_item = keeps.next_held_item(items, None);
+    let mut trials = ClientTrials::default();
     while let Some(item) = next_item {
-        let damage = damage_of(keeps, &routes, &item, &mut new_tags).await?;
+        let mut damage = damage_of(keeps, &routes, &item, &mut new_tags).await?;
         next_item = keeps.next_held_item(items, Some(&item.id));
-        if !damage.lost_files.is_empty() || !damage.unrouted_files.is_empty() {
+        let has_losses = !damage.lost_files.is_empty() || !damage.unrouted_files.is_empty();
+        // Only a version has a record that can stand in for a lost response.
+        let may_be_served = damage.lost_files.is_empty() || item.id.repository().is_some();
+        if may_be_served
+            && *item.name != *DAMAGED_LEDGER
+            && (has_losses || to_try.contains(&item.id))
+        {
+            let lost_keys: Vec<_> =
+                damage.lost_files.iter().map(|(file, _)| file.key.to_string()).collect();
+            match trials.run(keeps, &item.id, &lost_keys).await {
+                Ok(()) => damage.is_complete = damage.unrouted_files.is_empty(),
+                Err(TrialFailure::Fault(fault)) => damage.fault = Some(fault),
+                Err(TrialFailure::Unknown) => return Ok(None),
+            }
+        }
+        if has_losses || damage.fault.is_some() {
             damaged_items.insert(item.id, damage);
         }
     }
     record_tags(keeps, new_tags).await;
-    let versions = damaged_items
-        .iter()
-        .filter(|(id, damage)| id.repository().is_some() && damage.unrouted_files.is_empty());
-    let versions: Vec<_> = versions.map(|(id, _)| id.clone()).collect();
-    if !versions.is_empty() {
-        for id in filter_complete(versions).await {
-            damaged_items.entry(id).and_modify(|damage| damage.is_complete = true);
-        }
-    }
     Ok(Some(damaged_items))
 }
 
@@ -133,7 +140,7 @@ async fn damage_of(
             .map(|stored_stem| (stored_stem.file.clone(), stored_stem.is_blob))
             .collect(),
         unrouted_files: item.files.iter().filter(is_unrouted).cloned().collect(),
-        is_complete: false,
+        ..ItemDamage::default()
     })
 }
 

@@ -6,7 +6,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `census.rs` | finds the kept files that no member has, and asks the inventory whether their versions are still complete |
+//! | `census.rs` | finds the kept files that no member has, and the versions that clients do not get |
 //! | `plan.rs` | decides what is due. It does no I/O, and reads no clock |
 //! | `refetch.rs` | fetches lost files from their origins |
 //! | `report.rs` | what health says about them |
@@ -17,7 +17,6 @@ mod plan;
 mod refetch;
 mod report;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -26,7 +25,6 @@ use futures_util::stream::FuturesUnordered;
 use straightway_cluster::timer::next_check;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::census::CompleteVersionFilter;
 use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJob, WatchPlan};
 pub(super) use self::refetch::{RefetchCause, refetch};
 use super::service::Keeps;
@@ -35,7 +33,7 @@ use super::service::Keeps;
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.
-pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteVersionFilter<'_>) {
+pub(crate) async fn watch(keeps: &Keeps) {
     let ledger_copy = &keeps.ledger.copy;
     let mut plan = WatchPlan::new(
         Instant::now(),
@@ -51,7 +49,7 @@ pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteVersionFilter
         }
         for job in plan.start_due_jobs(Instant::now()) {
             let is_refetch = matches!(job, WatchJob::Refetch(..));
-            let (job_future, handle) = abortable(Box::pin(run_job(keeps, filter_complete, job)));
+            let (job_future, handle) = abortable(Box::pin(run_job(keeps, job)));
             if is_refetch {
                 refetch_handle = Some(handle);
             }
@@ -80,15 +78,11 @@ pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteVersionFilter
     }
 }
 
-async fn run_job(
-    keeps: &Keeps,
-    filter_complete: &CompleteVersionFilter<'_>,
-    job: WatchJob,
-) -> JobOutcome {
+async fn run_job(keeps: &Keeps, job: WatchJob) -> JobOutcome {
     let started_at = Instant::now();
     match job {
-        WatchJob::LossScan(items) => {
-            let damaged = census::scan_for_damage(keeps, filter_complete, &items)
+        WatchJob::LossScan { items, to_try } => {
+            let damaged = census::scan_for_damage(keeps, &items, &to_try)
                 .await
                 .inspect_err(|error| tracing::debug!(%error, "the scan for lost files failed"))
                 .unwrap_or_default();
@@ -141,7 +135,7 @@ fn read_inputs(keeps: &Keeps) -> WatchInputs {
     let conditions = SiteConditions {
         disk_mask: disks.active_mask(),
         fault_count: stats.checksum_failures + stats.io_errors,
-        routes_address: keeps.proxy().map(|proxy| Arc::as_ptr(&proxy.routes.load()).addr()),
+        routes_id: keeps.proxy().map(|proxy| proxy.routes.load().table_id),
         reachable_members,
         voters: replicator.map(|replicator| replicator.voters()).unwrap_or_default(),
     };

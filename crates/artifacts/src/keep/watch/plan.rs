@@ -60,8 +60,8 @@ pub(super) struct SiteConditions {
     /// A number that changes whenever a disk is added or removed.
     pub(super) disk_mask: u64,
     pub(super) fault_count: u64,
-    /// The memory address of the route table, used to detect a reload of the routes. `None` if the node has no proxy.
-    pub(super) routes_address: Option<usize>,
+    /// A number that changes with each reload. `None` if the node has no routes.
+    pub(super) routes_id: Option<u64>,
     /// The IDs of the reachable members. `None` if the node is standalone, or may itself be partitioned.
     pub(super) reachable_members: Option<Vec<u64>>,
     pub(super) voters: Vec<Voter>,
@@ -70,7 +70,7 @@ pub(super) struct SiteConditions {
 /// A background job for monitoring or repairing kept files. At most one job of each variant runs at a time.
 #[derive(Debug, PartialEq)]
 pub(super) enum WatchJob {
-    LossScan(ItemSelection),
+    LossScan { items: ItemSelection, to_try: ItemSelection },
     Refetch(ItemId, Arc<ItemDamage>, RefetchAttempts),
     Replicate,
     PollMembers,
@@ -110,6 +110,10 @@ pub(super) struct WatchPlan {
     scan_schedule: Schedule,
     /// The ledger items that the next scan for lost files must cover.
     items_to_scan: ItemSelection,
+    /// The items that the next scan also requests as a client would. Time alone adds none, so that an idle node stays idle.
+    items_to_try: ItemSelection,
+    /// Those of the running scan.
+    items_on_trial: ItemSelection,
     /// Whether the cache has stored objects since the last scan for lost files. If so, a lost file may have been stored again, so the next
     /// scan rechecks the ledger items that were incomplete.
     has_new_stores: bool,
@@ -168,6 +172,8 @@ impl WatchPlan {
             inputs,
             scan_schedule: due_now,
             items_to_scan: ItemSelection::All,
+            items_to_try: ItemSelection::All,
+            items_on_trial: ItemSelection::default(),
             has_new_stores: false,
             damaged_items: BTreeMap::new(),
             retry_queue: BTreeSet::new(),
@@ -217,11 +223,15 @@ impl WatchPlan {
         } else if previous_inputs.store_count != self.inputs.store_count {
             self.has_new_stores = true;
         }
+        self.items_to_try.add(edited_items.clone());
         self.items_to_scan.add(edited_items);
         if has_new_conditions || previous_inputs.ledger_version != self.inputs.ledger_version {
             self.is_pass_triggered = true;
             self.last_change_at = now;
             self.poll_schedule.latest = self.poll_schedule.latest.min(now + MEMBER_POLL_INTERVAL);
+        }
+        if previous_inputs.conditions.routes_id != self.inputs.conditions.routes_id {
+            self.items_to_try = ItemSelection::All;
         }
         if has_new_conditions {
             self.pass_schedule.latest = self.pass_schedule.latest.min(now);
@@ -274,7 +284,12 @@ impl WatchPlan {
             && is_triggered
             && self.scan_schedule.begin_if_due(now, true)
         {
-            jobs.push(WatchJob::LossScan(std::mem::take(&mut self.items_to_scan)));
+            let items = std::mem::take(&mut self.items_to_scan);
+            let mut to_try = std::mem::take(&mut self.items_to_try);
+            self.items_on_trial = to_try.clone();
+            let damaged_ids = self.damaged_items.keys().filter(|id| items.contains(id));
+            to_try.add(ItemSelection::Only(damaged_ids.cloned().collect()));
+            jobs.push(WatchJob::LossScan { items, to_try });
         }
         jobs.extend(self.begin_refetch(now));
         // A change triggers no replication pass while an operator's command requests its own passes (`is_polled`), because that would
@@ -390,6 +405,7 @@ impl WatchPlan {
         self.scan_schedule.earliest =
             Some(now + (cost * 9).clamp(POLL_INTERVAL, MIN_PERIODIC_INTERVAL.max(cost)));
         let Some(damaged_items) = damaged_items else {
+            self.items_to_try.add(std::mem::take(&mut self.items_on_trial));
             self.items_to_scan.add(scanned_items);
             return false;
         };
@@ -434,6 +450,10 @@ mod tests {
         ItemSelection::Only([id(name)].into())
     }
 
+    fn scan(items: ItemSelection) -> WatchJob {
+        WatchJob::LossScan { to_try: items.clone(), items }
+    }
+
     fn keeping() -> WatchInputs {
         WatchInputs { protects_any: true, ..WatchInputs::default() }
     }
@@ -441,7 +461,7 @@ mod tests {
     /// A single node whose first census has found that these items lack a file.
     fn after_census(now: Instant, damaged: &[&str]) -> WatchPlan {
         let mut plan = WatchPlan::new(now, keeping(), true);
-        assert_eq!(plan.start_due_jobs(now), [WatchJob::LossScan(ItemSelection::All)]);
+        assert_eq!(plan.start_due_jobs(now), [scan(ItemSelection::All)]);
         let damage = |name: &&str| {
             (
                 id(name),
@@ -490,6 +510,8 @@ mod tests {
     fn a_census_covers_only_what_may_have_changed() {
         let now = Instant::now();
         let faulty = SiteConditions { fault_count: 1, ..SiteConditions::default() };
+        let periodic =
+            WatchJob::LossScan { items: ItemSelection::All, to_try: ItemSelection::default() };
         for (after, seen, edited, covered) in [
             (POLL_INTERVAL, keeping(), ItemSelection::default(), None),
             (
@@ -498,21 +520,18 @@ mod tests {
                 ItemSelection::default(),
                 None,
             ),
-            (POLL_INTERVAL, keeping(), only("a"), Some(only("a"))),
+            (POLL_INTERVAL, keeping(), only("a"), Some(scan(only("a")))),
             (
                 POLL_INTERVAL,
                 WatchInputs { conditions: faulty, ..keeping() },
                 only("a"),
-                Some(ItemSelection::All),
+                Some(WatchJob::LossScan { items: ItemSelection::All, to_try: only("a") }),
             ),
-            (MIN_PERIODIC_INTERVAL, keeping(), ItemSelection::default(), Some(ItemSelection::All)),
+            (MIN_PERIODIC_INTERVAL, keeping(), ItemSelection::default(), Some(periodic)),
         ] {
             let mut plan = after_census(now, &[]);
             plan.observe(now + after, seen, edited);
-            assert_eq!(
-                plan.start_due_jobs(now + after),
-                Vec::from_iter(covered.map(WatchJob::LossScan))
-            );
+            assert_eq!(plan.start_due_jobs(now + after), Vec::from_iter(covered));
         }
     }
 
@@ -526,7 +545,7 @@ mod tests {
         plan.observe(now + POLL_INTERVAL, keeping(), only("c"));
         assert_eq!(
             (plan.start_due_jobs(now + POLL_INTERVAL), plan.should_cancel_refetch()),
-            (vec![WatchJob::LossScan(only("c"))], false)
+            (vec![scan(only("c"))], false)
         );
         plan.observe(now + POLL_INTERVAL, keeping(), only("a"));
         assert!(plan.should_cancel_refetch());

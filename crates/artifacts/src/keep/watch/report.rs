@@ -36,11 +36,13 @@ pub(super) fn loss_of(
     }
     let bytes = files.values().copied().fold(0, u64::saturating_add);
     let files = (files.len() as u64).max(lacks_pointer.into());
-    (files > 0 && !damage.is_complete).then(|| KeepLoss {
+    let fault = damage.fault.as_ref().filter(|fault| files == 0 || !fault.may_be_loss());
+    (files > 0 && !damage.is_complete || fault.is_some()).then(|| KeepLoss {
         name: damage.name.to_string(),
         files,
         bytes,
         is_unrouted: !damage.unrouted_files.is_empty(),
+        fault: fault.map(ToString::to_string),
     })
 }
 

@@ -142,6 +142,7 @@ const isPartlyKept = (artifact) => artifact.kept_files > 0 && artifact.kept_file
 // Without its list of files, the size of the whole is unknown.
 function completeness(artifact) {
   const { complete, bytes: whole, stored_bytes: stored } = artifact;
+  if (artifact.fault) return badge("not served", "failing");
   if (artifact.lost) return badge(`${artifact.lost_files ? count(artifact.lost_files, "file") : "list"} lost`, "failing");
   const part = complete ? 100 : whole === null ? null : share(stored, whole);
   const text = complete ? "complete" : part === null || part === 100 ? "incomplete" : percent(part);

@@ -46,7 +46,8 @@ pub(super) async fn examine(
     let example = file.map(|file| format!(" For {}:", file.name)).unwrap_or_default();
     let remedy =
         KeptState::from_artifact(&artifact).remedy(name, &artifact.versioned_name().to_string());
-    let advice = (!artifact.is_complete()).then(|| format!("To complete it, {remedy}"));
+    let advice = (!artifact.is_complete() && artifact.fault.is_none())
+        .then(|| format!("To complete it, {remedy}"));
     Ok(ArtifactDiagnosis {
         target,
         summary: format!("{} {}.{example}", artifact.versioned_name(), state_of(&artifact)),
@@ -55,6 +56,9 @@ pub(super) async fn examine(
 }
 
 fn state_of(artifact: &Artifact) -> String {
+    if let Some(fault) = &artifact.fault {
+        return format!("is kept, but {fault}");
+    }
     let reasons = [
         MissingReason::Lost,
         MissingReason::Evicted,

@@ -1,6 +1,7 @@
 //! A node without its services: in an outage, with `--offline`, and at a second site after an import.
 mod answers;
 mod exports;
+mod hidden;
 mod history;
 mod import_plans;
 mod keeping_again;

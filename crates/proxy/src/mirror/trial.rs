@@ -1,0 +1,196 @@
+//! Tries a client's `GET` as if the service were down, for health, `ls` and `verify`.
+//!
+//! A trial reads only this node's cache, and no file's body. It counts as no hit or pull, and does not affect eviction.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use futures_util::future::BoxFuture;
+use http::header::ACCEPT;
+use http::{HeaderMap, HeaderValue, Method, Uri};
+use straightway_caching::Failure;
+use straightway_mirrors::StorageForm;
+
+use super::keys::{KeyScope, key_suffixes};
+use super::lists::ACCEPT_TABLE;
+use super::service::MirrorService;
+use super::steps::{DryRun, MirrorResult, StepSource};
+use crate::cache::decision::LookupDecision;
+use crate::cache::respond::respond;
+use crate::cache::response::CacheResult;
+use crate::error::ProxyError;
+use crate::key::{KeyForm, ResponseKey};
+use crate::origin::peers::Peers;
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::request::{ClientInfo, ProxyRequest};
+use crate::route::{LocatedResource, Route};
+
+/// No client uses this host, so a page that is stored for one host only does not pass.
+const HOST: &str = "trial.invalid";
+/// Maximum number of a URL's keys that are searched for the proof of a login.
+const MAX_KEYS: usize = 256;
+
+/// What a client without a login gets for a path while the service is down.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TrialOutcome {
+    /// The whole response.
+    Served,
+    /// The mirror's rules refuse the path, with this message.
+    Refused(String),
+    /// The response depends on the caches of other members.
+    Elsewhere,
+    /// Nothing, but a login has a proof for the file. Also stands for any document, whose key does not tell its readers.
+    MayNeedLogin,
+    /// Nothing, because the file was fetched with credentials that the route has lost.
+    NeedsRouteCredentials,
+    /// Nothing.
+    Failed,
+    /// The disk is stalled, or this member may have missed changes.
+    Unknown,
+}
+
+struct OutageDryRun {
+    mirrors: Arc<MirrorService>,
+    /// Whether the request has led to a body that this node does not have whole.
+    lacks_body: AtomicBool,
+}
+
+impl MirrorService {
+    /// Tries `uri`, which `route` maps to `located`, and whose keys begin with `stem`.
+    pub(crate) async fn try_without_service(
+        self: &Arc<Self>,
+        route: &Arc<Route>,
+        uri: &Uri,
+        located: &LocatedResource,
+        stem: &str,
+    ) -> TrialOutcome {
+        // A list that is taken as a table need not be written out.
+        let headers = HeaderMap::from_iter(
+            route
+                .preset()
+                .filter(|preset| preset.is_hub())
+                .map(|_| (ACCEPT, HeaderValue::from_static(ACCEPT_TABLE))),
+        );
+        let request = Arc::new(ProxyRequest::new(
+            route.clone(),
+            HOST,
+            Method::GET,
+            uri.clone(),
+            headers,
+            ClientInfo::default(),
+        ));
+        let can_tell =
+            || !self.store.is_stalled() && self.members().is_none_or(Peers::is_surely_current);
+        let Some(preset) = route.preset().filter(|_| can_tell()) else {
+            return TrialOutcome::Unknown;
+        };
+        let run =
+            Arc::new(OutageDryRun { mirrors: self.clone(), lacks_body: AtomicBool::new(false) });
+        let result = self.serve(&request, preset, StepSource::DryRun(run.clone())).await;
+        if result.is_ok_and(|response| response.head.status().as_u16() < 400) {
+            return TrialOutcome::Served;
+        }
+        if let Some(message) = route.refusal(&request.original.path_and_query, false) {
+            return TrialOutcome::Refused(message);
+        }
+        let is_document = matches!(located.resource.form, StorageForm::Document(_));
+        let outcome = if self.members().is_some()
+            && (is_document || run.lacks_body.load(Relaxed) || !self.store.is_kept(stem))
+        {
+            TrialOutcome::Elsewhere
+        } else if is_document {
+            TrialOutcome::MayNeedLogin
+        } else {
+            self.find_other_readers(&request, located, stem).await
+        };
+        if can_tell() { outcome } else { TrialOutcome::Unknown }
+    }
+
+    /// Tells from the keys of a file for whom it is stored, after `request` has not got it.
+    async fn find_other_readers(
+        &self,
+        request: &ProxyRequest,
+        located: &LocatedResource,
+        stem: &str,
+    ) -> TrialOutcome {
+        let located = Arc::new(located.clone());
+        let is_in_scope = |key: &str, scope| {
+            [MirrorStep::Name, MirrorStep::Whole].into_iter().any(|step| {
+                let anonymous = MirrorRequest {
+                    located: located.clone(),
+                    step,
+                    credentials: None,
+                    index_entry: Arc::default(),
+                };
+                key_suffixes(scope, self, request, &anonymous).iter().any(|end| key.ends_with(end))
+            })
+        };
+        let store = self.store.uncounted();
+        let mut keys = store.sorted_keys(&format!("{stem}#"), MAX_KEYS).await;
+        keys.push(stem.to_owned());
+        let mut outcome = None;
+        for key in &keys {
+            let parsed = ResponseKey::parse(key);
+            if parsed.is_slice() || !parsed.is_looked_up_directly() {
+                continue;
+            }
+            let Ok(entry) = store.reopen(key).await else { return TrialOutcome::Unknown };
+            if entry.is_none_or(|entry| entry.head.status().as_u16() >= 400) {
+                continue;
+            }
+            let is_current = is_in_scope(key, KeyScope::Current);
+            let is_former = !is_current && is_in_scope(key, KeyScope::Former);
+            if !is_current && !is_former && parsed.form == KeyForm::Name {
+                return TrialOutcome::MayNeedLogin;
+            }
+            if is_former && !request.route.settings.has_route_scoped_keys() {
+                outcome = Some(TrialOutcome::NeedsRouteCredentials);
+            }
+            outcome.get_or_insert(TrialOutcome::Failed);
+        }
+        outcome.unwrap_or(if self.members().is_some() {
+            TrialOutcome::Elsewhere
+        } else {
+            TrialOutcome::Failed
+        })
+    }
+}
+
+impl DryRun for OutageDryRun {
+    fn get<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, MirrorResult> {
+        Box::pin(async move {
+            let cache = &self.mirrors.cache;
+            let store = self.mirrors.store.uncounted();
+            let candidate = cache.look_up_in(&store, request, true).await;
+            let lacks_body = match &candidate.response {
+                Some(response) => response.entry().is_some_and(|entry| {
+                    entry.sliced_body().is_some_and(|body| !store.has_all_slices(&body))
+                }),
+                None => request.is_for_shared_body(),
+            };
+            self.lacks_body.fetch_or(lacks_body, Relaxed);
+            let (grant, result) = match LookupDecision::decide(request, &candidate, |_| {}) {
+                _ if lacks_body => return Err(ProxyError::NotStored),
+                LookupDecision::Serve(grant, result) => (grant, result),
+                LookupDecision::Fetch(Some(stale), _) => {
+                    let grant = cache.grant_in_outage(request, &stale, Failure::Unreachable);
+                    (
+                        grant.ok_or(ProxyError::NotStored)?,
+                        CacheResult::origin_error(&stale.head, candidate.now),
+                    )
+                }
+                _ => return Err(ProxyError::NotStored),
+            };
+            let is_document = request
+                .mirror_request
+                .as_ref()
+                .is_some_and(|step| matches!(step.form(), StorageForm::Document(_)));
+            let method = if is_document { request.method.clone() } else { Method::HEAD };
+            let request = Arc::new(request.subrequest(method, request.headers.clone()));
+            respond(cache, &request, &grant, result).await.map_err(|_| ProxyError::NotStored)
+        })
+    }
+
+    fn pass(&self, _request: &ProxyRequest) -> MirrorResult {
+        Err(ProxyError::NotStored)
+    }
+}
