@@ -59,7 +59,7 @@ pub(in crate::admin) struct KeepStats {
 pub(in crate::admin) const KEEP_STATS: &[Stat<KeepStats>] = stats! {
     Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |keeps| keeps.keep_space.protected_bytes;
     Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |keeps| keeps.keep_space.limit_bytes;
-    Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads. In a cluster, those of all members. Health names their keeps." |keeps| keeps.losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
+    Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads, and one for each other keep that clients do not get. In a cluster, those of all members. Health names their keeps." |keeps| keeps.losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
     Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |keeps| keeps.losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);
     Gauge keeps_short "" "Keeps of a cluster whose files have too few replicas on voters that answer. Health says why." |keeps| keeps.short_keeps as u64;
     Gauge kept_check_age_seconds "seconds" "Age of the oldest check of this node's kept files. The scrubber reads each one back from the disk every two weeks." |keeps| keeps.oldest_check_age.as_secs();
