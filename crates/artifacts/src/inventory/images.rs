@@ -74,8 +74,15 @@ pub(super) async fn list_versions(
         .filter_map(|kept_path| kept_path.subject.version.as_ref());
     let referenced_digests: BTreeSet<_> =
         child_digests.chain(keys.tags.values()).chain(kept_references).collect();
-    let untagged_digests =
-        keys.manifests.keys().filter(|digest| !referenced_digests.contains(digest));
+    // After a rollback, the tag's URL stays for the kept image, but its response still names the removed one.
+    let is_left_over = |digest: &String| {
+        keys.tag_only_digests.contains(digest)
+            && keys.manifests.get(digest).is_some_and(|manifest| manifest.parsed.is_none())
+    };
+    let untagged_digests = keys
+        .manifests
+        .keys()
+        .filter(|digest| !referenced_digests.contains(digest) && !is_left_over(digest));
     let roots = keys.tags.iter().map(|(tag, digest)| (Some(tag), digest));
     let mut versions = Vec::new();
     for (tag, digest) in roots.chain(untagged_digests.map(|digest| (None, digest))) {

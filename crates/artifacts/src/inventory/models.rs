@@ -145,9 +145,23 @@ fn drop_leftovers(
         |file: &ArtifactFile| retained_versions.iter().any(|version| has_file(version, file));
     let requested: HashSet<_> =
         keys.files.values().flatten().map(|file_key| &file_key.revision).collect();
+    // After a rollback, the branch's URLs stay for the kept commit, but their responses still name the removed one.
+    let kept_paths = repository.keeps.iter().flat_map(|keep| &keep.paths);
+    let kept_urls: HashSet<_> = kept_paths.map(|path| path.key.url()).collect();
+    let has_blob = |file: &ArtifactFile| {
+        file.has_body
+            && file
+                .body_key
+                .as_ref()
+                .is_some_and(|key| ResponseKey::parse(key).form == KeyForm::Blob)
+    };
     let (leftovers, others): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|artifact| {
         let is_pinned = artifact.revision.as_ref().is_some_and(|commit| requested.contains(commit));
-        !is_pinned && artifact.documents.is_empty() && artifact.files.iter().all(is_shared)
+        let has_only_kept_urls =
+            artifact.keys.iter().all(|key| kept_urls.contains(ResponseKey::parse(key).url));
+        let is_left_over =
+            |file: &ArtifactFile| is_shared(file) || has_only_kept_urls && !has_blob(file);
+        !is_pinned && artifact.documents.is_empty() && artifact.files.iter().all(is_left_over)
     });
     for leftover in &leftovers {
         let spared_keys: HashSet<_> = leftover.keys.iter().collect();

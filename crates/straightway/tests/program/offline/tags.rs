@@ -60,6 +60,21 @@ fn a_rollback_outlasts_a_kill_an_export_and_a_prune() {
 }
 
 #[test]
+fn the_version_that_a_rollback_has_left_goes_without_the_tag() {
+    for (source, tag) in DEFAULT_TAGS {
+        let (services, mut site) = start();
+        let (good, name) = keep_next(&services, &site, source);
+        let (_, bad_name) = keep_next(&services, &site, source);
+        site.go_offline();
+        site.run(&["tag", &name, tag]);
+        assert_eq!(messages(&site, &["rm", &bad_name]), "");
+        site.serves_as_newest(&good);
+        site.run(&["verify", &good.artifact()]);
+        second_site(&services, &site.export(&[&good.artifact()]), KEEP).serves_as_newest(&good);
+    }
+}
+
+#[test]
 fn a_removal_names_the_tag_that_it_takes_and_tag_sets_it_again() {
     for (source, tag) in DEFAULT_TAGS {
         let (services, mut site) = start();
