@@ -7,7 +7,9 @@ use crate::error::CacheError;
 use crate::format::keep::Keep;
 use crate::state::keeps::KeepSummary;
 use crate::write::WriteContext;
+use crate::write::blobs::blob_key;
 use crate::write::keeps::KeepRecords;
+use crate::write::twins::piece_numbers;
 
 impl RawDiskCache {
     /// Creates a [`Keep`], which protects objects from eviction, or replaces the keep with the same name. Once this returns, the keep is
@@ -60,6 +62,33 @@ impl RawDiskCache {
     ) -> Result<Option<Keep>, CacheError> {
         let name = name.to_owned();
         self.with_records(move |_, writes| KeepRecords::read(writes, &name)).await
+    }
+
+    /// Reads the record of the keep `name` from the disk itself. Returns `false` if it is missing or damaged.
+    pub(crate) async fn has_sound_keep(&self, name: &str) -> Result<bool, CacheError> {
+        let catalog = &self.engine().catalog;
+        let Some(entry) = catalog.keep_table().and_then(|table| table.find(name)) else {
+            return Ok(false);
+        };
+        for number in piece_numbers(catalog, &entry) {
+            let Some(mut piece) = self.read_back(&blob_key(number)) else { return Ok(false) };
+            // One step reads a whole piece.
+            let mut outcome = piece.step().await;
+            if matches!(outcome, Err(CacheError::Io { .. })) {
+                piece.drop_if_unreadable();
+                outcome = piece.step().await;
+            }
+            match outcome {
+                Ok(_) | Err(CacheError::PreconditionFailed { .. }) => {}
+                Err(CacheError::Corrupt { .. }) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    pub(crate) async fn separate_twins(&self) -> Result<(), CacheError> {
+        self.with_records(KeepRecords::separate_twins).await
     }
 
     /// Lists the unexpired keeps (named entries that protect objects from eviction), sorted by name. Never waits for the disk.

@@ -532,7 +532,9 @@ impl RawDiskCache {
                 SegmentClass::SmallProbation => SegmentKind::SmallNew,
                 SegmentClass::LargeProbation => SegmentKind::LargeNew,
                 SegmentClass::SmallMain | SegmentClass::SmallKept => SegmentKind::SmallKept,
-                SegmentClass::LargeMain | SegmentClass::LargeKept => SegmentKind::LargeKept,
+                SegmentClass::LargeMain | SegmentClass::LargeKept | SegmentClass::LargeApart => {
+                    SegmentKind::LargeKept
+                }
             },
             live_bytes: segment.live_bytes,
             open: segment.is_open,

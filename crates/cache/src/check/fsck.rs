@@ -1,5 +1,5 @@
 //! The offline check. It reads and verifies all objects that the metadata refers to, and changes nothing.
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::Path;
 
@@ -10,11 +10,15 @@ use crate::format::extent::{
     ChecksumStamp, ExtentHeader, ExtentView, MAX_HEADER_BYTES, STAMP_BYTES,
 };
 use crate::format::hash::{hash_bytes, hash_key};
+use crate::format::keep::Keep;
 use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
 use crate::format::superblock::Superblock;
 use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES};
 use crate::format::{BLOCK_BYTES as BLOCK_LEN, FormatError, crc32c, part};
+use crate::table::IndexTable;
+use crate::write::blobs::blob_hash;
+use crate::write::keeps::{read_record, used_slots};
 
 /// The result of checking a cache file for damage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,6 +39,12 @@ pub struct FsckReport {
     pub regions_used: u32,
     /// The total number of regions (fixed-size allocation units) in the cache file.
     pub regions: u32,
+    /// The sound records of keeps. Only their owner can tell what is missing among them.
+    #[doc(hidden)]
+    pub keeps: Vec<Keep>,
+    /// The number of damaged records of keeps.
+    #[doc(hidden)]
+    pub damaged_keeps: usize,
 }
 
 impl FsckReport {
@@ -132,6 +142,7 @@ pub fn fsck(
         }
         progress(FsckProgress { done, total, bytes: checker.report.bytes });
     }
+    checker.read_keeps(&index);
     Ok(checker.report)
 }
 
@@ -228,6 +239,33 @@ impl FsckChecker<'_> {
             self.report.bytes += view.body_len();
         }
         Ok(())
+    }
+
+    /// Adds the newest record of each keep to the report. All extents must have been checked.
+    fn read_keeps(&mut self, index: &IndexTable) {
+        let mut records = Vec::new();
+        for slot in used_slots(index, &self.superblock.layout, &self.superblock.secret) {
+            match self.read_keep(index, slot) {
+                Ok(record) => records.push(record),
+                // A crash has interrupted the writing or the removal of this record.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(_) => self.report.damaged_keeps += 1,
+            }
+        }
+        records.sort_unstable_by_key(|(_, sequence)| *sequence);
+        let by_name = records.into_iter().map(|(keep, _)| (keep.name.clone(), keep));
+        self.report.keeps = by_name.collect::<BTreeMap<_, _>>().into_values().collect();
+    }
+
+    fn read_keep(&self, index: &IndexTable, slot: u32) -> io::Result<(Keep, u64)> {
+        read_record(&self.superblock.layout, slot, |number, buffer| {
+            let hash = blob_hash(&self.superblock.secret, number);
+            let location = index.find(hash).ok_or(io::ErrorKind::NotFound)?;
+            if !self.parts.contains(&hash) {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            self.file.read_at(buffer, location.offset_units() * UNIT_BYTES + BLOCK_BYTES)
+        })
     }
 
     fn has_all_parts(&self, view: &ExtentView<'_>) -> bool {

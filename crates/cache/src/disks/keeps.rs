@@ -1,5 +1,7 @@
 //! Manages keeps (records that protect objects from eviction) in a multi-disk cache. Each disk stores the whole record, but reserves only
 //! its share of the bytes.
+use std::sync::atomic::Ordering;
+
 use super::charges::{DiskCharge, distribute_unstored, stems_of};
 use super::set::{DiskSlot, Disks, run_concurrently};
 use crate::cache::RawDiskCache;
@@ -41,6 +43,24 @@ impl Disks {
             }
         }
         outcome
+    }
+
+    /// Reads the record `name` back from each disk, past the page cache. Returns whether all have it undamaged.
+    pub async fn has_sound_keep(&self, name: &str) -> Result<bool, CacheError> {
+        let work: Vec<_> = self.active_caches().map(|disk| disk.has_sound_keep(name)).collect();
+        Ok(!run_concurrently(work).await?.contains(&false))
+    }
+
+    /// Moves the records `NAME/a` and `NAME/b` apart where an earlier release or a lack of room has left them close together.
+    pub async fn separate_twins(&self) -> Result<(), CacheError> {
+        let work: Vec<_> = self.active_caches().map(RawDiskCache::separate_twins).collect();
+        run_concurrently(work).await.map(drop)
+    }
+
+    /// Returns the highest number of records that a disk has found damaged or unfinished when it was opened.
+    pub fn lost_keep_count(&self) -> usize {
+        let count = |slot: &DiskSlot| slot.catalog().keeps.lost_records.load(Ordering::Relaxed);
+        self.active_slots().map(count).max().unwrap_or(0)
     }
 
     /// Returns the sorted, deduplicated names of the [`Keep`] records on all disks.

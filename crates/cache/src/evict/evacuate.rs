@@ -1,6 +1,7 @@
 //! Copies live objects out of a segment that is about to be freed, and moves them in the index.
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::durable::change::IndexChange;
@@ -12,11 +13,12 @@ use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::segment::reserve::PinnedReservation;
+use crate::segment::reserve::{PinnedReservation, SpaceRequest};
 use crate::segment::space::{Segment, SegmentClass};
 use crate::state::catalog::Catalog;
 use crate::state::description::ExtentDescription;
 use crate::write::pack::PackBuffer;
+use crate::write::twins::{surroundings, twins_by_piece};
 
 /// Copies surviving objects out of a segment before the segment is freed.
 pub(crate) struct Evacuator<'a> {
@@ -58,12 +60,26 @@ impl<'a> Evacuator<'a> {
         // and the packer thread writes those segments.
         let keeps_class = is_compaction && !segment.kind.is_small() && !segment.kind.is_kept();
         let kind = if keeps_class { segment.kind } else { segment.kind.to_main() };
+        let is_internal = |(_, location): &IndexEntry| location.role() == ExtentRole::Internal;
+        let twins = if segment_eviction.copies.iter().any(is_internal) {
+            twins_by_piece(self.catalog)
+        } else {
+            HashMap::new()
+        };
+        let mut moved_twins = HashMap::new();
         let mut copies = Vec::new();
         for (hash, location) in &segment_eviction.copies {
             let kind =
                 if segment_eviction.kept_hashes.contains(hash) { kind.to_kept() } else { kind };
-            match self.copy(segment, kind, (*hash, *location), is_compaction) {
-                Ok(copy) => copies.extend(copy),
+            let twin = twins.get(hash);
+            let avoided =
+                twin.map(|twin| surroundings(self.catalog, twin, &moved_twins)).unwrap_or_default();
+            match self.copy(segment, kind, (*hash, *location), is_compaction, avoided) {
+                Ok(Some(copy)) => {
+                    moved_twins.extend(twin.map(|_| (*hash, copy.to)));
+                    copies.push(copy);
+                }
+                Ok(None) => {}
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
         }
@@ -98,6 +114,7 @@ impl<'a> Evacuator<'a> {
         kind: SegmentClass,
         (hash, from): IndexEntry,
         is_compaction: bool,
+        avoided: Vec<Range<u64>>,
     ) -> io::Result<Option<CopiedExtent>> {
         let eviction = self.eviction;
         let offset = from.offset_units() * UNIT_BYTES;
@@ -136,10 +153,14 @@ impl<'a> Evacuator<'a> {
             (description.extent_len.next_multiple_of(BLOCK_BYTES), eviction.disk.align)
         };
         // Use only space that is already free. Waiting would deadlock, because this is the thread that frees space.
-        let Some(held_space) = eviction.catalog.segments.try_reserve_leaving(0, kind, len, align)
-        else {
-            return Ok(None);
-        };
+        let segments = &eviction.catalog.segments;
+        let need = SpaceRequest { avoided, ..SpaceRequest::shared(kind, len, align) };
+        let mut held_space = segments.try_allocate_leaving(0, &need);
+        if held_space.is_none() && self.catalog.is_short_of_space() {
+            // The distance between twins must not keep the cache from freeing any space.
+            held_space = segments.try_reserve_leaving(0, kind, len, align);
+        }
+        let Some(held_space) = held_space else { return Ok(None) };
         let reservation = held_space.reservation;
         if is_small {
             let buffer = self.pack.reserve(
@@ -240,8 +261,9 @@ mod tests {
             .expect("its segment")
             .clone();
         let mut evacuation = Evacuator::new(&engine.eviction).expect("a buffer");
-        let mut copy =
-            || evacuation.copy(&segment, segment.kind, (hash, part), false).expect("read");
+        let mut copy = || {
+            evacuation.copy(&segment, segment.kind, (hash, part), false, Vec::new()).expect("read")
+        };
         assert!(copy().is_some(), "in time");
         clock.advance(1001);
         assert!(copy().is_none(), "expired");

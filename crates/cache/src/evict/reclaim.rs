@@ -6,6 +6,7 @@
 //! becomes free when its last pin is released. A segment of mostly recently used objects moves to the main queue instead, and a segment of
 //! mostly protected objects is excluded from eviction ([`crate::evict::kept`]).
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::durable::change::IndexChange;
@@ -31,6 +32,9 @@ const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_NO_PROGRESS_ATTEMPTS: u32 = 8;
 /// The delay between eviction attempts while they keep failing to gain space. Each attempt costs copies and a flush.
 const NO_PROGRESS_DELAY: Duration = Duration::from_millis(20);
+
+/// For how long after opening a file with damaged keeps nothing is evicted in advance, so that their owner can write them again.
+const LOST_KEEPS_GRACE: Duration = Duration::from_secs(30);
 
 /// Maximum number of failed attempts to empty a segment in one call of [`Reclaimer::free_some`].
 const MAX_FAILURES: u32 = 4;
@@ -68,10 +72,14 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
         warned_index_full: false,
         no_progress_since: None,
     };
+    let has_lost_keeps = eviction.catalog.keeps.lost_records.load(Ordering::Relaxed) > 0;
+    let started_at = Instant::now();
     while let Some(work) = eviction.segments.demand.wait(!reclaimer.draining_segments.is_empty()) {
         reclaimer.free_drained();
         match work {
             ReclaimWork::Reserve(len) => reclaimer.serve_waiting_writer(len),
+            ReclaimWork::FreeAhead if has_lost_keeps && started_at.elapsed() < LOST_KEEPS_GRACE => {
+            }
             ReclaimWork::FreeAhead => {
                 reclaimer.no_progress_since = None;
                 reclaimer.free_in_advance();

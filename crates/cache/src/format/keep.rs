@@ -17,7 +17,7 @@ const MAX_KEEPS: u64 = 262_144;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Keep {
-    /// The keep's name, of 1 to 2048 bytes without NUL.
+    /// The keep's name, of 1 to 2048 bytes without NUL. The records of `NAME/a` and `NAME/b` are stored far from each other.
     pub name: String,
     /// When the protection from eviction ends, in milliseconds since the Unix epoch, or [`Self::FOREVER`].
     pub until_ms: u64,
@@ -107,6 +107,11 @@ pub(crate) fn record_len(prefix: &[u8]) -> Result<usize, FormatError> {
 /// capacity. One extra slot holds the new version while a record is being replaced.
 pub(crate) fn slot_count(layout: &FileLayout) -> u32 {
     u32::try_from((layout.capacity() / (16 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
+}
+
+/// Returns how many bytes lie at least between the records `NAME/a` and `NAME/b`, which are copies of each other.
+pub(crate) fn twin_distance(layout: &FileLayout) -> u64 {
+    (layout.capacity() / 3).min(4 << 20)
 }
 
 /// Returns the storage ID for piece number `piece` of the `Keep` record in `slot`. Bit 62 is set to avoid collisions with the sorted key

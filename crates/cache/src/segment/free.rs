@@ -24,6 +24,16 @@ impl FreeRuns {
         self.by_len.range((region_count, 0)..).next().map(|(_, start)| *start)
     }
 
+    /// Finds the highest start of `region_count` free regions that `is_wanted` accepts.
+    pub(super) fn last_fit(
+        &self,
+        region_count: u32,
+        is_wanted: impl Fn(u32) -> bool,
+    ) -> Option<u32> {
+        let starts = |(start, end): (&u32, &u32)| *start..(end + 1).saturating_sub(region_count);
+        self.ends.iter().flat_map(starts).rfind(|start| is_wanted(*start))
+    }
+
     /// Marks the regions in `run` as free, merging them with adjacent free runs.
     pub(super) fn mark_free(&mut self, mut run: Range<u32>) {
         if let Some(previous_run) = run.start.checked_sub(1).and_then(|last| self.remove_at(last)) {

@@ -60,6 +60,8 @@ pub(crate) struct SpaceRequest {
     pub(crate) len: u64,
     pub(crate) align: u64,
     pub(crate) lane: Option<Arc<Lane>>,
+    /// The ranges of the file in which the space must not lie. A lane ignores them.
+    pub(crate) avoided: Vec<Range<u64>>,
 }
 
 /// A guard that gives one large body its own segments, so that removing the body frees whole segments. Once the guard is dropped, other
@@ -185,7 +187,7 @@ impl SegmentAllocator {
         self.try_allocate_leaving(min_free_regions, &SpaceRequest::shared(kind, len, align))
     }
 
-    fn try_allocate_leaving(
+    pub(crate) fn try_allocate_leaving(
         self: &Arc<Self>,
         min_free_regions: u32,
         need: &SpaceRequest,
@@ -205,7 +207,10 @@ impl SegmentAllocator {
             Some(body_id) => {
                 space.map.reserve_in_lane(body_id, kind, len, align, min_free_regions)?
             }
-            None => space.map.reserve(kind, len, align, min_free_regions)?,
+            None if need.avoided.is_empty() => {
+                space.map.reserve(kind, len, align, min_free_regions)?
+            }
+            None => space.map.reserve_apart(&need.avoided, kind, len, align, min_free_regions)?,
         };
         if let Some(opening) = opening {
             self.install_pins(&opening);
@@ -274,7 +279,7 @@ impl SegmentAllocator {
 impl SpaceRequest {
     /// A request for space in the segment that all writers share.
     pub(crate) fn shared(kind: SegmentClass, len: u64, align: u64) -> Self {
-        Self { kind, len, align, lane: None }
+        Self { kind, len, align, lane: None, avoided: Vec::new() }
     }
 }
 

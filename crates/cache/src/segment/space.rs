@@ -14,6 +14,7 @@ use crate::format::units::UNIT_BYTES;
 use crate::segment::contents::SegmentContents;
 use crate::segment::free::FreeRuns;
 
+mod apart;
 mod lanes;
 
 /// The kind of objects in a segment. Objects that are likely to be removed together share segments.
@@ -31,20 +32,22 @@ pub(crate) enum SegmentClass {
     SmallKept,
     /// Large objects covered by keeps (eviction exemptions).
     LargeKept,
+    /// Records of keeps that would lie too near to their other copy in a segment of another class.
+    LargeApart,
 }
 
 /// Number of [`SegmentClass`] variants.
-const CLASS_COUNT: usize = 6;
+const CLASS_COUNT: usize = 7;
 
 impl SegmentClass {
     /// The four classes that the file format distinguishes. A class's position in this array is the byte that stands for it on disk.
-    /// `SmallKept` and `LargeKept` exist only in memory, and are written as `SmallMain` and `LargeMain`.
+    /// The others exist only in memory, and are written as `SmallMain` and `LargeMain`.
     pub(crate) const ON_DISK: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
     /// Returns the byte that stands for this class on disk.
     pub(crate) fn code(self) -> u8 {
-        (if self.is_kept() { self.to_main() } else { self }) as u8
+        (if self.is_main() { self.to_main() } else { self }) as u8
     }
 
     /// Decodes the on-disk byte. Returns `None` for an unknown value.
@@ -526,6 +529,10 @@ impl SpaceMap {
             sealed_segment: None,
         })
     }
+}
+
+pub(crate) fn overlaps_any(range: &Range<u64>, others: &[Range<u64>]) -> bool {
+    others.iter().any(|other| range.start < other.end && other.start < range.end)
 }
 
 #[cfg(test)]

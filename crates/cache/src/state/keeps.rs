@@ -1,6 +1,6 @@
 //! The table of active keeps, and their limits. A keep is a named record that exempts a set of stems (key prefixes) from eviction.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -39,6 +39,8 @@ pub(crate) struct ActiveKeeps {
     table: RwLock<Arc<KeepTable>>,
     /// Held by the eviction thread while it acts on a snapshot of `table`, so that an update can wait until the old snapshot is out of use.
     pub(crate) eviction_lock: Mutex<()>,
+    /// The number of records that were damaged or unfinished when the cache was opened.
+    pub(crate) lost_records: AtomicUsize,
 }
 
 /// The limits on the disk space and index entries that all keeps (eviction exemptions) together may reserve.
@@ -91,7 +93,7 @@ pub(crate) struct KeepEntry {
     pub(crate) slot: u32,
     pub(crate) until_ms: u64,
     bytes: u64,
-    record_bytes: u64,
+    pub(crate) record_bytes: u64,
     /// The hash and the declared size in bytes of each distinct stem (key prefix).
     stems: Box<[(u64, u64)]>,
 }
@@ -115,6 +117,7 @@ impl ActiveKeeps {
             has_keeps: false.into(),
             table: RwLock::default(),
             eviction_lock: Mutex::default(),
+            lost_records: AtomicUsize::new(0),
         }
     }
 
@@ -339,6 +342,10 @@ impl KeepTable {
             .last_where(|entry| entry.name.as_str() <= name)
             .filter(|entry| entry.name == name)
             .cloned()
+    }
+
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&Arc<KeepEntry>)) {
+        self.by_name.for_each(&mut visit);
     }
 
     pub(crate) fn summaries(&self) -> Vec<KeepSummary> {

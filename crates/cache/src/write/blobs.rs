@@ -1,25 +1,31 @@
 //! Blobs for the cache's own data, in extents that are never evicted and that clients cannot see.
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::crc32c;
 use crate::format::extent::{self, ExtentHeader, HeaderExtras};
 use crate::format::hash::hash_key;
+use crate::format::keep::twin_distance;
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::logged::LoggedResult as _;
 use crate::meta::ObjectMeta;
 use crate::read::Object;
-use crate::segment::reserve::PinnedReservation;
+use crate::segment::reserve::{PinnedReservation, SpaceRequest};
 use crate::segment::space::SegmentClass;
 use crate::state::claim::NewPart;
 use crate::write::side::WriteContext;
 
+/// How long a record waits for eviction to free space far from its twin. Other writers wait behind it.
+const APART_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Builds the key for the internal blob `number`. The key cannot collide with others, because client keys never start with NUL, and body
 /// part keys are longer.
-fn blob_key(number: u64) -> String {
+pub(crate) fn blob_key(number: u64) -> String {
     format!("\0{number:016x}")
 }
 
@@ -36,16 +42,43 @@ impl WriteContext {
 
     /// Durably stores a piece of a keep (a record that protects objects from eviction) as the internal blob `number`. Blocks. In a full
     /// cache, changing a keep may be the only way to free space. This write may therefore use the spare space that is reserved for
-    /// eviction.
-    pub(crate) fn write_keep_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
+    /// eviction. For the same reason, it takes space in `avoided` if there is no other.
+    pub(crate) fn write_keep_blob(
+        self: &Arc<Self>,
+        number: u64,
+        bytes: &[u8],
+        avoided: &[Range<u64>],
+    ) -> io::Result<()> {
         let segments = &self.catalog.segments;
         self.write_blob_in(number, bytes, |len| {
+            if !avoided.is_empty()
+                && let Some(space) = self.reserve_apart(len, avoided.to_vec())
+            {
+                return Ok(space);
+            }
             self.reserve_for_blob(len).or_else(|error| {
                 segments
                     .try_reserve_leaving(1, SegmentClass::LargeMain, len, self.disk.align)
                     .ok_or(error)
             })
         })
+    }
+
+    fn reserve_apart(&self, len: u64, avoided: Vec<Range<u64>>) -> Option<PinnedReservation> {
+        let catalog = &self.catalog;
+        let anywhere = SpaceRequest::shared(SegmentClass::LargeMain, len, self.disk.align);
+        let need = SpaceRequest { avoided, ..anywhere };
+        // In a small file, all evictable objects may lie around the twin, and would be evicted in vain.
+        let evictable_bytes = catalog.layout.capacity().saturating_sub(catalog.kept_bytes());
+        if evictable_bytes > 3 * twin_distance(&catalog.layout)
+            && let Ok(outcome) = self.reserve_or_enqueue(APART_TIMEOUT, need.clone())
+            && let Ok(space) = outcome.or_else(tokio::sync::oneshot::Receiver::blocking_recv)
+        {
+            return Some(space);
+        }
+        let space = catalog.segments.try_allocate_leaving(2, &need);
+        catalog.free_ahead_if_low();
+        space
     }
 
     fn reserve_for_blob(&self, len: u64) -> Result<PinnedReservation, CacheError> {
@@ -125,8 +158,6 @@ impl WriteContext {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::{Keep, RawDiskCache};
 

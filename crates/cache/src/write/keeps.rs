@@ -2,8 +2,10 @@
 //!
 //! Each record is immutable, and is stored as internal blobs in a numbered slot. An update is written to a free slot and flushed before the
 //! old record is removed, so a crash leaves at least one version. At startup, the records are found by looking up every slot in the index.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::{io, panic, thread};
 
 use crate::durable::change::IndexChange;
@@ -16,6 +18,7 @@ use crate::state::keeps::{KeepEntry, KeepTable, check_limit};
 use crate::table::IndexTable;
 use crate::write::blobs::blob_hash;
 use crate::write::side::WriteContext;
+use crate::write::twins::{crowded_names, surroundings, twin_of};
 
 /// Maximum number of threads that read keep records at startup. Several are used because each read waits for the disk.
 const MAX_READERS: usize = 16;
@@ -56,6 +59,7 @@ impl KeepRecords {
             let source = io::Error::other("the disk fails reads; check it, and start again");
             return Err(writes.disk.io_error("reading the keeps", source));
         }
+        catalog.keeps.lost_records.store(slots.len() - entries.len(), Ordering::Relaxed);
         entries.sort_unstable_by_key(|entry| (entry.sequence, entry.slot));
         let slot_range = 0..slots.last().copied().unwrap_or(0);
         let mut records = Self {
@@ -108,7 +112,10 @@ impl KeepRecords {
         self.free_slots.remove(&slot);
         self.used_slots.insert((ENDED_EXPIRY_MS, slot));
         self.next_sequence += 1;
-        let write_result = write_slot(writes, slot, &keep.encode(entry.sequence));
+        let avoided = twin_of(&old_table, &keep.name)
+            .map(|twin| surroundings(catalog, &twin, &HashMap::new()))
+            .unwrap_or_default();
+        let write_result = write_slot(writes, slot, &keep.encode(entry.sequence), &avoided);
         if write_result.is_ok() {
             self.mark_written(&entry, replaced_keep.as_deref());
         }
@@ -120,6 +127,20 @@ impl KeepRecords {
         // Ignore a failed cleanup, because the next change or restart handles the leftover record.
         drop(self.clear_unused(writes));
         write_result
+    }
+
+    /// Writes the records again that lie too near to their twins. Stops at the first one for which that does not help.
+    pub(crate) fn separate_twins(&mut self, writes: &Arc<WriteContext>) -> Result<(), CacheError> {
+        for name in crowded_names(&writes.catalog) {
+            if let Some(keep) = Self::read(writes, &name)? {
+                self.put(writes, &keep, u64::MAX)?;
+            }
+            if crowded_names(&writes.catalog).contains(&name) {
+                tracing::warn!(path = %writes.disk.path.display(), "two copies of a record of the keeps lie close together for lack of room; enlarge the cache");
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn release(
@@ -183,11 +204,16 @@ impl KeepRecords {
 
 /// Returns the size of the pieces into which a keep (eviction exemption) record is split on disk. Large bodies are split into pieces of the
 /// same size, so any free space that fits a body's piece also fits a record's piece.
-fn piece_bytes(writes: &WriteContext) -> usize {
-    part::choose_size(writes.disk.layout.region_size) as usize
+fn piece_bytes(layout: &FileLayout) -> usize {
+    part::choose_size(layout.region_size) as usize
 }
 
-fn write_slot(writes: &Arc<WriteContext>, slot: u32, record: &[u8]) -> Result<(), CacheError> {
+fn write_slot(
+    writes: &Arc<WriteContext>,
+    slot: u32,
+    record: &[u8],
+    avoided: &[Range<u64>],
+) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let disk = &writes.disk;
     // Clear the slot first. If an earlier record lost its first piece to damage, the slot looks free but still holds the other pieces.
@@ -196,9 +222,9 @@ fn write_slot(writes: &Arc<WriteContext>, slot: u32, record: &[u8]) -> Result<()
         source.downcast().unwrap_or_else(|source| disk.io_error("writing a keep", source))
     };
     let failed_flushes = *disk.failed_flushes.lock();
-    for (piece, bytes) in (0..).zip(record.chunks(piece_bytes(writes))) {
+    for (piece, bytes) in (0..).zip(record.chunks(piece_bytes(&catalog.layout))) {
         let number = keep::blob_number(slot, piece);
-        writes.write_keep_blob(number, bytes).map_err(io_error)?;
+        writes.write_keep_blob(number, bytes, avoided).map_err(io_error)?;
         if catalog.index.find(blob_hash(&catalog.secret, number)).is_none() {
             // The piece was written but not indexed, which means that the index is full.
             return Err(writes.no_space_error(record.len() as u64));
@@ -243,11 +269,20 @@ fn read_entries(writes: &Arc<WriteContext>, slots: &[u32]) -> Vec<Arc<KeepEntry>
 }
 
 fn read_slot(writes: &Arc<WriteContext>, slot: u32) -> io::Result<(Keep, u64)> {
+    read_record(&writes.disk.layout, slot, |number, buffer| writes.read_blob(number, 0, buffer))
+}
+
+/// Reads the keep in `slot` and its sequence number. `read_blob` fills a buffer with the start of the blob that has the given number.
+pub(crate) fn read_record(
+    layout: &FileLayout,
+    slot: u32,
+    read_blob: impl Fn(u64, &mut [u8]) -> io::Result<()>,
+) -> io::Result<(Keep, u64)> {
     let mut prefix = [0; PREFIX_BYTES];
-    writes.read_blob(keep::blob_number(slot, 0), 0, &mut prefix)?;
+    read_blob(keep::blob_number(slot, 0), &mut prefix)?;
     let mut record = vec![0; keep::record_len(&prefix).map_err(io::Error::other)?];
-    for (piece, bytes) in (0..).zip(record.chunks_mut(piece_bytes(writes))) {
-        writes.read_blob(keep::blob_number(slot, piece), 0, bytes)?;
+    for (piece, bytes) in (0..).zip(record.chunks_mut(piece_bytes(layout))) {
+        read_blob(keep::blob_number(slot, piece), bytes)?;
     }
     Keep::decode(&record).map_err(io::Error::other)
 }
@@ -257,7 +292,7 @@ fn read_slot(writes: &Arc<WriteContext>, slot: u32) -> io::Result<(Keep, u64)> {
 fn clear_slot(writes: &WriteContext, slot: u32) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let max_record_bytes = MAX_RECORD_BYTES.min(catalog.layout.capacity());
-    let pieces = (0..max_record_bytes.div_ceil(piece_bytes(writes) as u64)).rev();
+    let pieces = (0..max_record_bytes.div_ceil(piece_bytes(&catalog.layout) as u64)).rev();
     let hashes = pieces.map(|piece| blob_hash(&catalog.secret, keep::blob_number(slot, piece)));
     let hashes: Vec<u64> = hashes.filter(|hash| catalog.index.find(*hash).is_some()).collect();
     if hashes.is_empty() {

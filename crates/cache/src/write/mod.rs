@@ -13,5 +13,6 @@ pub(crate) mod pending;
 pub(crate) mod queue;
 mod side;
 pub(crate) mod tail;
+pub(crate) mod twins;
 
 pub(crate) use side::WriteContext;

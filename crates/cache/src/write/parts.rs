@@ -310,8 +310,9 @@ impl PartWriter {
         let len = shape.extent_len;
         let align = writes.disk.align;
         let lane = self.lane.clone();
-        let space =
-            writes.reserve(SpaceRequest { kind: self.common.kind, len, align, lane }).await?;
+        let space = writes
+            .reserve(SpaceRequest { lane, ..SpaceRequest::shared(self.common.kind, len, align) })
+            .await?;
         let reservation = space.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
         let mut header_block = writes.disk.short_buffer(BLOCK)?;

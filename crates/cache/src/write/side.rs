@@ -81,7 +81,7 @@ impl WriteContext {
 
     /// Reserves space immediately if some is free and no other writer is waiting. Otherwise queues a request, and returns its receiver as
     /// the inner `Err`.
-    fn reserve_or_enqueue(
+    pub(super) fn reserve_or_enqueue(
         &self,
         timeout: Duration,
         need: SpaceRequest,

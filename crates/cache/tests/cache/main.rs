@@ -20,5 +20,7 @@ mod sending;
 mod sorted_keys;
 #[path = "../support/mod.rs"]
 mod support;
+#[cfg(unix)]
+mod twins;
 mod unfinished;
 mod zero_copy;
