@@ -53,6 +53,14 @@ impl KeepStorage {
         })
     }
 
+    pub(crate) async fn has_sound_keep(&self, name: &str) -> Result<bool, CacheError> {
+        self.watch.limit(self.timeout, || self.disks.has_sound_keep(name)).await
+    }
+
+    pub(crate) async fn separate_twins(&self) -> Result<(), CacheError> {
+        self.watch.limit(self.timeout, || self.disks.separate_twins()).await
+    }
+
     /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order. Waits if the key index is being rebuilt
     /// after a crash.
     pub(crate) async fn sorted_keys(

@@ -1,6 +1,7 @@
 //! Selects the stored artifacts for an export.
 mod kept;
 mod needed;
+mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use super::names::no_match_text;
 use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
+use crate::ledger::LOST_LEDGER_ADVICE;
 use crate::lock::LockedPackage;
 use crate::service::Artifacts;
 
@@ -187,6 +189,12 @@ async fn select_artifacts(
         ));
     }
     let mut selection = ExportSelection::default();
+    let is_ledger_lost = artifacts.ledger.is_lost();
+    if is_ledger_lost && request.partial {
+        selection.warnings.push(salvage::LOST_RECORDS_WARNING.to_owned());
+    } else if is_ledger_lost && request.kept {
+        return Err(KeepError::Conflict(LOST_LEDGER_ADVICE.to_owned()));
+    }
     let mut first_error = None;
     let mut names = Vec::new();
     for input in &request.names {
@@ -205,11 +213,14 @@ async fn select_artifacts(
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
             KeepError::Invalid(detail.to_owned())
         })?;
-        let (matches, missing_members) = if request.kept {
+        let (mut matches, missing_members) = if request.kept {
             select_kept(artifacts, request, (&input, &name), &mut selection).await?
         } else {
             artifacts.select(&input, Artifact::is_default).await?
         };
+        if request.partial && !request.kept {
+            selection.warnings.extend(salvage::describe(&artifacts.ledger.read(), &mut matches));
+        }
         if request.kept && matches.is_empty() {
             continue;
         }
@@ -227,6 +238,9 @@ async fn select_artifacts(
         selection.missing_members.extend(missing_members.iter().map(|member| member.id));
         let first_incomplete = matches.iter().find(|artifact| !artifact.has_all_parts());
         match first_incomplete.map(|artifact| incomplete_error(artifact, kind)) {
+            Some(_) if is_ledger_lost && !request.partial => {
+                return Err(KeepError::Conflict(LOST_LEDGER_ADVICE.to_owned()));
+            }
             Some(error) if !request.partial => return Err(error),
             error => first_error = first_error.or(error),
         }
@@ -265,7 +279,8 @@ async fn select_kept(
     (input, name): (&str, &ArtifactName),
     export_selection: &mut ExportSelection,
 ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-    let (selection, missing_members) = kept::select(artifacts, input, name).await?;
+    let (selection, missing_members) =
+        kept::select(artifacts, input, name, request.partial).await?;
     if let Some(absent_name) = selection.absent_names.first().filter(|_| !request.partial) {
         return Err(KeepError::Conflict(format!(
             "{absent_name} is kept, but no mirror has its files; restore its route, warm or import it, or export the others with --partial"

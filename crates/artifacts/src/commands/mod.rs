@@ -45,4 +45,4 @@ pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow};
 pub use remove::ArtifactRemoval;
 pub use tag::{TagReport, TagRequest};
 pub use verify::{Verification, VerifyProgress};
-pub use verify_report::{CheckState, VerifiedArtifact, VerifiedFile, VerifyReport};
+pub use verify_report::{CheckState, LedgerFinding, VerifiedArtifact, VerifiedFile, VerifyReport};

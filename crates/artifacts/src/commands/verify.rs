@@ -12,11 +12,14 @@ use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::key::ResponseKey;
 
 use super::names::no_match_text;
-use super::verify_report::{CheckState, StemHistory, VerifiedArtifact, VerifiedFile, VerifyReport};
+use super::verify_report::{
+    CheckState, LedgerFinding, StemHistory, VerifiedArtifact, VerifiedFile, VerifyReport,
+};
 use crate::error::KeepError;
 use crate::fault::KeepFault;
 use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
 use crate::keep::KeptVersions;
+use crate::ledger::LEDGER_STEM;
 use crate::service::Artifacts;
 
 /// The number of files verified concurrently, so that disk reads overlap with hashing.
@@ -104,6 +107,8 @@ impl Verification {
         progress: &VerifyProgress,
     ) -> BoxFuture<'_, Result<VerifyReport, KeepError>> {
         Box::pin(async move {
+            let ledger_check = Box::pin(self.artifacts.keeps.read_back(LEDGER_STEM, &|_| ())).await;
+            let ledger = LedgerFinding::of(&ledger_check, self.artifacts.ledger.is_lost());
             self.check(self.due_stems(&self.selected_versions), progress).await;
             Box::pin(self.repair()).await;
             // List the versions again, because a repaired file list may reveal more files to check.
@@ -119,8 +124,9 @@ impl Verification {
             };
             let mut artifacts: Vec<_> = self.selected_versions.iter().map(judge).collect();
             artifacts.extend(self.unrouted_reports());
-            let is_sound = artifacts.iter().all(|artifact| artifact.state.is_intact());
-            Ok(VerifyReport { sound: is_sound, artifacts, missing_members })
+            let is_sound = artifacts.iter().all(|artifact| artifact.state.is_intact())
+                && ledger.as_ref().is_none_or(|ledger| ledger.state.is_intact());
+            Ok(VerifyReport { sound: is_sound, artifacts, missing_members, ledger })
         })
     }
 

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::inventory::MissingMember;
 use crate::keep::StemCheck;
+use crate::ledger::LOST_LEDGER_ADVICE;
 
 /// The result of `verify`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,6 +16,18 @@ pub struct VerifyReport {
     pub artifacts: Vec<VerifiedArtifact>,
     /// The members that do not answer. Their replicas are not checked.
     pub missing_members: Vec<MissingMember>,
+    /// What was wrong with the stored ledger, if anything.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ledger: Option<LedgerFinding>,
+}
+
+/// The result of `verify` for a ledger that was not sound.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LedgerFinding {
+    /// The state of its copies now.
+    pub state: CheckState,
+    /// A message that says what was wrong and what to do.
+    pub advice: String,
 }
 
 /// The result of `verify` for one version.
@@ -96,6 +109,26 @@ impl CheckState {
             (false, true) => Self::Mended,
             (true, true) => Self::Sound,
         }
+    }
+}
+
+impl LedgerFinding {
+    pub(super) fn of(check: &StemCheck, is_lost: bool) -> Option<Self> {
+        if is_lost {
+            return Some(Self {
+                state: CheckState::Missing,
+                advice: LOST_LEDGER_ADVICE.to_owned(),
+            });
+        }
+        let name = |id: &u64| if *id == 0 { "the node".to_owned() } else { format!("member {id}") };
+        if let Some((id, reason)) = check.failures.first_key_value() {
+            let advice = format!("{} cannot check or mend its ledger: {reason}", name(id));
+            return Some(Self { state: CheckState::Unchecked, advice });
+        }
+        let names = check.damaged_members.iter().map(name).collect::<Vec<_>>().join(" and ");
+        let advice =
+            format!("the stored ledger was damaged, and is mended; check the disks of {names}");
+        (!names.is_empty()).then_some(Self { state: CheckState::Mended, advice })
     }
 }
 

@@ -7,8 +7,9 @@ use straightway_proxy::Proxy;
 use super::fingerprint::PartHasher;
 use super::replicas::Replicator;
 use super::service::Keeps;
-use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream};
+use crate::cluster::{CallError, MemberAnswer, MemberCall, ReadBackReport, ReplicaObjectStream};
 use crate::error::KeepError;
+use crate::ledger::LEDGER_STEM;
 
 impl Keeps {
     /// The ID of this member, or 0 for a single node.
@@ -79,6 +80,10 @@ impl Keeps {
             MemberCall::Object(replica_object) => {
                 let object = self.replicator()?.object_for_member(&replica_object).await?;
                 MemberAnswer::Object(ReplicaObjectStream(object))
+            }
+            MemberCall::ReadBack { stem, .. } if stem == LEDGER_STEM => {
+                let damaged = self.ledger.mend().await.map_err(call_error)? as u64;
+                MemberAnswer::ReadBack(ReadBackReport { damaged, ..ReadBackReport::default() })
             }
             MemberCall::ReadBack { stem, from } => {
                 let report = self.scrubber.verify_stem(&stem, from).await;

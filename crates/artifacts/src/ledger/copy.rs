@@ -1,4 +1,7 @@
 //! [`LedgerCopy`]: this node's in-memory ledger, and its persistence in the cache.
+mod load;
+mod mend;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,13 +18,13 @@ use tokio::task::spawn_blocking;
 
 use super::by_name::UnnamedBlobs;
 use super::discards::Discarder;
-use super::found::{LedgerSource, LoadedKeeps, LoadedLedger, has_lost_own_names, replay};
+use super::found::{LedgerSource, LoadedKeeps, LoadedLedger, has_lost_own_names};
 use super::history::log_entry;
 use super::ids::new_id;
 use super::legacy::LegacyCacheKeeps;
 use super::protection::EvictionProtection;
 use super::selection::ItemSelection;
-use super::store::{LedgerStore, LogPosition, PieceRun, StoredRecords};
+use super::store::{LedgerStore, LogPosition, PieceRun};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
@@ -92,7 +95,7 @@ impl LedgerCopy {
         is_member: bool,
     ) -> Result<(Self, LedgerSource, LegacyCacheKeeps), KeepError> {
         let (found_keeps, LoadedLedger { ledger, source, pending_discards }) =
-            read_keeps(&storage).await?;
+            load::read_keeps(&storage, is_member).await?;
         let LoadedKeeps { records, protection, legacy } = found_keeps;
         let store = LedgerStore::new(storage.clone(), &records, source == LedgerSource::Store);
         storage.responses.add_secrets([&store.head().secrets[..], legacy.secrets()].concat()).await;
@@ -127,6 +130,7 @@ impl LedgerCopy {
             tracing::error!(
                 "both copies of the ledger are damaged; the files that it has kept stay protected"
             );
+            write_guard.protect().await.unwrap_or_else(|error| log_write_failure(&error));
         } else if source == LedgerSource::OwnKeeps {
             tracing::info!(
                 keeps = legacy.names().len(),
@@ -134,7 +138,9 @@ impl LedgerCopy {
             );
             write_guard.store(None).await.unwrap_or_else(|error| log_write_failure(&error));
         } else if source == LedgerSource::Store {
-            // Only log a failure of these writes. The node can serve without them, and retries them later.
+            // Only log a failure of these writes. The node can serve without them, and retries them later. The protection comes
+            // first, because the others may evict.
+            write_guard.protect_all().await.unwrap_or_else(|error| log_write_failure(&error));
             write_guard
                 .writer
                 .store
@@ -142,7 +148,7 @@ impl LedgerCopy {
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
             write_guard.finish_discards(&pending_discards).await;
-            write_guard.protect_all().await.unwrap_or_else(|error| log_write_failure(&error));
+            copy.storage.separate_twins().await.unwrap_or_else(|error| log_write_failure(&error));
         }
         write_guard.publish(true);
         drop(write_guard);
@@ -543,33 +549,6 @@ impl LedgerWriteGuard<'_> {
                 .set(stem, ledger.claim(stem).map(|bytes| claims.claim(stem, bytes)));
         }
     }
-}
-
-/// Rebuilds the ledger from the cache's durable entries (keeps). Some entries hold the ledger's records, and others list the keys protected
-/// from eviction. Replaying the records runs concurrently with reading the other entries.
-async fn read_keeps(storage: &KeepStorage) -> Result<(LoadedKeeps, LoadedLedger), KeepError> {
-    let (record_names, other_names): (Vec<_>, Vec<_>) =
-        storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
-    let replay_records = async {
-        let records = StoredRecords::read(storage, record_names).await?;
-        run_blocking(|| (replay(&records), records)).await
-    };
-    let read_others = async {
-        let mut found_keeps = LoadedKeeps::default();
-        found_keeps.protection.reserve_for(&other_names);
-        for name in &other_names {
-            if let Some(keep) = storage.read_keep(name).await? {
-                found_keeps.add(keep);
-            }
-        }
-        Ok::<_, KeepError>(found_keeps)
-    };
-    let (replay_result, found_keeps) = tokio::join!(replay_records, read_others);
-    let (stored_ledger, records) = replay_result?;
-    let found_keeps = LoadedKeeps { records, ..found_keeps? };
-    let (ledger, found_keeps) =
-        run_blocking(|| (found_keeps.ledger_from(stored_ledger), found_keeps)).await?;
-    Ok((found_keeps, ledger?))
 }
 
 pub(super) fn log_write_failure(error: &impl std::fmt::Display) {

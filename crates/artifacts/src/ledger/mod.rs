@@ -10,6 +10,7 @@
 //! | `service.rs` | [`SiteLedger`]: commits changes. Begin here |
 //! | `copy.rs` | this node's copy, which applies a change and has the cache follow it |
 //! | `store.rs`, `found.rs`, `ids.rs` | how the copy lies in the cache, and what a start makes of that |
+//! | `damage.rs` | what the scrubber, `verify` and `fsck` learn about damage to the stored ledger |
 //! | `protection.rs`, `discards.rs`, `by_name.rs` | the keys that the cache must not evict, and those that it must drop |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
 //! | `watermark.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
@@ -25,6 +26,7 @@ mod allowance;
 mod by_name;
 mod catch_up;
 mod copy;
+mod damage;
 mod discards;
 mod entry;
 mod expected;
@@ -46,6 +48,8 @@ mod store;
 mod watermark;
 
 pub(crate) use allowance::time_allowance;
+pub(crate) use damage::LEDGER_STEM;
+pub use damage::{LOST_LEDGER_ADVICE, ledger_damage_in};
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub use expected::UnexpectedLedger;
 pub(crate) use files::{role_of, tag_owner};

@@ -34,6 +34,8 @@ pub(super) struct EvictionProtection {
     /// The bitmask of the disks that were in use at the last write. If a disk joins or leaves, the whole list of protected keys is
     /// rewritten, so that the cache redistributes the space reserved for them.
     disk_mask: u64,
+    /// Whether the cache may have lost segments, so that it could evict kept files until the next write.
+    pub(super) may_have_gaps: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -50,6 +52,7 @@ impl Default for EvictionProtection {
             open_segments: BTreeSet::new(),
             dirty_segments: BTreeSet::new(),
             disk_mask: ONE_DISK,
+            may_have_gaps: false,
         }
     }
 }
@@ -153,8 +156,41 @@ impl EvictionProtection {
         self.dirty_segments.extend(self.stems.get(stem).map(|entry| entry.segment));
     }
 
+    /// Returns the names of the segments that each disk should have.
+    pub(super) fn record_names(&self) -> Vec<String> {
+        let written = self
+            .segments
+            .iter()
+            .filter(|(id, stems)| !stems.is_empty() && !self.dirty_segments.contains(id));
+        written.map(|(id, _)| format!("{PREFIX}{id}")).collect()
+    }
+
+    /// Has the segments among the cache's records `names` written again.
+    pub(super) fn mark_damaged(&mut self, names: &[String]) {
+        let ids = names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse::<u32>().ok());
+        self.dirty_segments.extend(ids);
+    }
+
+    /// Protects the stems of all modified segments by one record, because writing the first segment could evict the files of the second.
+    /// The record has the name of a further, empty segment, so it is released after the others are written.
+    async fn close_gaps(&mut self, storage: &KeepStorage) -> Result<(), CacheError> {
+        let stems: BTreeSet<Text> = self
+            .dirty_segments
+            .iter()
+            .filter_map(|id| self.segments.get(id))
+            .flatten()
+            .cloned()
+            .collect();
+        let id = self.segments.last_key_value().map_or(0, |(last_id, _)| last_id + 1);
+        self.dirty_segments.insert(id);
+        storage.amend(self.keep_of(format!("{PREFIX}{id}"), &stems)).await
+    }
+
     /// Writes the modified segments of the protected key set to the cache. The next call retries any that fail.
     pub(super) async fn write(&mut self, storage: &KeepStorage) -> Result<(), CacheError> {
+        if std::mem::take(&mut self.may_have_gaps) && self.dirty_segments.len() > 1 {
+            self.close_gaps(storage).await?;
+        }
         let disk_mask = storage.disks.active_mask();
         if std::mem::replace(&mut self.disk_mask, disk_mask) != disk_mask {
             self.dirty_segments.extend(self.segments.keys());

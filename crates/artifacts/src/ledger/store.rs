@@ -235,16 +235,21 @@ impl LedgerStore {
         self.is_current = false;
     }
 
+    /// Returns the names of all copies that each disk should have. A ledger that is not stored yet has none.
+    pub(super) fn record_names(&self) -> Vec<String> {
+        let records = if self.is_current { self.head.records() } else { Vec::new() };
+        records.iter().flat_map(|record| copy_names(record)).collect()
+    }
+
+    /// Makes the next [`Self::mark_existing`] write the marker of a stored ledger again.
+    pub(super) fn forget_marker(&mut self) {
+        self.marker.take_if(|_| self.is_current);
+    }
+
     /// Rewrites each damaged or outdated copy of a record, and deletes unreferenced records left by a crash.
     pub(super) async fn repair(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
         let mut stored_names: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
-        let needed_records = self
-            .head
-            .runs
-            .iter()
-            .flat_map(PieceRun::names)
-            .chain([HEAD_RECORD, MARKER_RECORD].map(str::to_owned));
-        for record in needed_records {
+        for record in self.head.records() {
             let content = if record == HEAD_RECORD {
                 Some(self.head.encode())
             } else {
@@ -428,6 +433,11 @@ impl LedgerStore {
 }
 
 impl LedgerHead {
+    fn records(&self) -> Vec<String> {
+        let pieces = self.runs.iter().flat_map(PieceRun::names);
+        pieces.chain([HEAD_RECORD, MARKER_RECORD].map(str::to_owned)).collect()
+    }
+
     fn encode(&self) -> Bytes {
         [&serde_json::to_vec(self).unwrap_or_default()[..], b"\n", &self.tail].concat().into()
     }

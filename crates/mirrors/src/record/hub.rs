@@ -1,19 +1,31 @@
 //! The artifact record rules for Hugging Face repositories, and the API responses generated from those records.
 use std::collections::BTreeSet;
 
+use data_encoding::HEXLOWER;
 use http::Response;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
 use super::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
 use super::rules::{KindRules, PackagePage};
-use crate::digest::{Algorithm, is_hex};
+use crate::digest::{Algorithm, Digest, is_hex};
 use crate::entry::fields_of;
 use crate::hub::{
     FileTable, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner, TableRow,
 };
 use crate::hub_path::{COMMIT_HEADER, is_repository};
+
+/// Derives an own model's commit from the names and digests of its files, which must be sorted and have no line break in a name. Clients
+/// pin commits, so the formula must never change.
+pub fn own_commit<'a>(files: impl Iterator<Item = (&'a str, &'a Digest)>) -> String {
+    let mut hasher = Sha256::new();
+    for (name, digest) in files {
+        hasher.update(format!("{}  {name}\n", digest.hex()));
+    }
+    HEXLOWER.encode(&hasher.finalize()[..20])
+}
 
 pub(super) struct ModelRules;
 

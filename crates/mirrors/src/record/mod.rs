@@ -27,7 +27,7 @@ pub use crate::kind::{ArtifactShape, RecordKind};
 pub(crate) use artifact::MAX_ALIASES;
 pub use artifact::{ArtifactRecord, RecordedFile, Referrer};
 pub use card::{CardError, card_description};
-pub use hub::{file_table, hub_response};
+pub use hub::{file_table, hub_response, own_commit};
 pub use hub_entries::description_in;
 pub use names::{encoded_path, is_safe_path};
 pub(crate) use names::{is_lower_hex, is_safe_relative_path};

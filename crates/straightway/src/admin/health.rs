@@ -287,10 +287,7 @@ impl Health {
             losses.iter().take(MAX_LISTED_LOSSES)
         {
             let text = if name == DAMAGED_LEDGER {
-                format!(
-                    "both copies of the ledger are damaged, so the node does not know its keeps and own models; all their files stay protected. \
-                     Restore the cache file, or import and keep them again. Then release the rest with DELETE /api/keeps?name={name}"
-                )
+                straightway_artifacts::LOST_LEDGER_ADVICE.to_owned()
             } else if let Some(fault) = fault {
                 format!("{name} is kept, but {fault}")
             } else if *is_unrouted {

@@ -34,10 +34,12 @@ impl FsckArgs {
         let bar = TransferBar::new("checking", global.quiet);
         let report = straightway_cache::fsck(file, |progress| bar.done(progress.bytes));
         bar.finish();
-        let report = report.map_err(|error| {
+        let mut report = report.map_err(|error| {
             print_error(&error, global.json);
             CommandFailure::Printed
         })?;
+        let ledger_damage = straightway_artifacts::ledger_damage_in(&mut report);
+        report.metadata_damage.extend(ledger_damage);
         if global.json {
             print_json(&as_json(file, &report))?;
         } else {
@@ -59,6 +61,8 @@ impl FsckArgs {
         }
         let verdict = if report.is_clean() {
             "clean"
+        } else if report.damaged.is_empty() {
+            "DAMAGED"
         } else {
             "DAMAGED: the listed objects are served as misses"
         };

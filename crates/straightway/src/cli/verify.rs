@@ -52,6 +52,10 @@ impl VerifyArgs {
                 eprintln!("error: {}", escape_controls(&format!("{name}: {advice}")));
             }
         }
+        if let Some(ledger) = report.ledger.as_ref().filter(|_| !global.json) {
+            let level = if ledger.state.is_intact() { "warning" } else { "error" };
+            eprintln!("{level}: {}", escape_controls(&ledger.advice));
+        }
         // Let a failed verification take precedence over a print error. A closed pipe exits with success, which would hide the damage.
         if report.sound { Ok(print_result?) } else { Err(CommandFailure::Printed) }
     }

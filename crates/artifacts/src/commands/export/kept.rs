@@ -5,9 +5,11 @@ use straightway_ledger::{HoldOwner, Item, ItemId, Ledger, MirrorId, RepositoryId
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{ArtifactShape, RecordKind};
 
+use super::salvage;
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember, MissingReason};
 use crate::keep::versions_of;
+use crate::ledger::DAMAGED_LEDGER;
 use crate::service::Artifacts;
 
 /// Maximum number of cache scans for one artifact name. A scan is repeated if a concurrent command has changed which of the artifact's
@@ -30,13 +32,21 @@ pub(super) async fn select(
     artifacts: &Artifacts,
     input: &str,
     prefix: &ArtifactName,
+    is_partial: bool,
 ) -> Result<(KeptSelection, Vec<MissingMember>), KeepError> {
     for _ in 0..MAX_SCANS {
         let counts_before = kept_file_counts(&artifacts.keeps.ledger.read(), prefix);
-        let (name, stored_artifacts, missing_members) = scan(artifacts, input, prefix).await?;
+        let (name, mut stored_artifacts, missing_members) = scan(artifacts, input, prefix).await?;
         let ledger = artifacts.keeps.ledger.read();
         if kept_file_counts(&ledger, prefix) == counts_before {
-            return Ok((select_from_stored(&ledger, &name, &stored_artifacts), missing_members));
+            let warnings = if is_partial {
+                salvage::describe(&ledger, &mut stored_artifacts)
+            } else {
+                Vec::new()
+            };
+            let mut selection = select_from_stored(&ledger, &name, &stored_artifacts);
+            selection.warnings.extend(warnings);
+            return Ok((selection, missing_members));
         }
     }
     Err(KeepError::Conflict(format!(
@@ -126,7 +136,9 @@ pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
             .is_ok_and(|name| RecordKind::of(name.kind.about().name).is_some())
     };
     let held_paths = ledger.paths().filter(|(_, item)| item.is_held());
-    let mut names = held_paths.map(|(id, _)| id.to_string()).filter(|name| !is_exportable(name));
+    let mut names = held_paths
+        .map(|(id, _)| id.to_string())
+        .filter(|name| !is_exportable(name) && name != DAMAGED_LEDGER);
     let first_name = names.next()?;
     let suffix = match names.count() {
         0 => String::new(),

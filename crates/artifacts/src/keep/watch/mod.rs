@@ -105,6 +105,9 @@ async fn run_job(keeps: &Keeps, job: WatchJob) -> JobOutcome {
             JobOutcome::PollMembers
         }
         WatchJob::Scrub => {
+            if let Err(error) = keeps.ledger.mend().await {
+                tracing::warn!(%error, "the stored ledger cannot be checked or mended; check the disk");
+            }
             let listing = keeps.scrubber.run_round(keeps.held_stems()).await;
             // Only a standalone node deletes obsolete slices here. On a cluster member, the replication passes delete them.
             if listing.is_ok() && keeps.cluster().is_none() {

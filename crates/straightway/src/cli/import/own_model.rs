@@ -1,9 +1,7 @@
 //! Builds a bundle from a folder that holds a user-supplied model, for `import --as`.
 use std::path::Path;
 
-use data_encoding::HEXLOWER;
-use sha2::{Digest as _, Sha256};
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, own_commit};
 use straightway_mirrors::{ArtifactName, HubRequest};
 
 use super::card;
@@ -35,7 +33,8 @@ pub(super) fn open(
     scan.warn(hidden_files.map(|file| {
         format!("the hidden file {} is published to all clients of the mirror", file.name)
     }));
-    let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit_of(&files));
+    let commit = own_commit(files.iter().map(|file| (&*file.name, &file.digest)));
+    let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit);
     // Point `main` at this version only if no file was omitted, so that an incomplete version never replaces a working one. The node always
     // assigns `main` to a model's first version.
     let tags = scan.has_no_omissions().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
@@ -87,14 +86,4 @@ fn check_model(
         inspect(folder, &hashed_lengths)?
     });
     Ok(files)
-}
-
-/// Derives a model's commit hash from its files, which must be sorted and have no line break in a name. Clients pin commits, so the formula
-/// must never change.
-fn commit_of(files: &[RecordedFile]) -> String {
-    let mut hasher = Sha256::new();
-    for file in files {
-        hasher.update(format!("{}  {}\n", file.digest.hex(), file.name));
-    }
-    HEXLOWER.encode(&hasher.finalize()[..20])
 }

@@ -9,9 +9,9 @@ use crate::origins::releases::{Services, Source};
 use crate::origins::site::Site;
 use crate::process::Client;
 
-const OWN_FILE: &str = "/huggingface/org/own/resolve/main/config.json";
+pub(super) const OWN_FILE: &str = "/huggingface/org/own/resolve/main/config.json";
 
-fn admin(site: &Site, method: &str, path: &str, body: &Value) -> (u16, Value) {
+pub(super) fn admin(site: &Site, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = (!body.is_null()).then(|| body.to_string());
     let mut client = Client::connect(site.node.admin).unwrap();
     let answer = client.request(method, path, &[], body.as_deref().map(str::as_bytes)).unwrap();
@@ -23,13 +23,13 @@ fn stats(site: &Site) -> Value {
 }
 
 /// The reasons of the node's health that are about keeps.
-fn troubled_keeps(site: &Site) -> Vec<Value> {
+pub(super) fn troubled_keeps(site: &Site) -> Vec<Value> {
     let reasons = stats(site)["health"]["reasons"].as_array().unwrap().clone();
     let of_keeps = reasons.into_iter().filter(|reason| reason["kind"] == "keep");
     of_keeps.map(|reason| reason["subject"].clone()).collect()
 }
 
-fn import_own_model(site: &Site) {
+pub(super) fn import_own_model(site: &Site) {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("config.json"), "own").unwrap();
     let folder = folder.path().to_str().unwrap();
@@ -37,7 +37,7 @@ fn import_own_model(site: &Site) {
 }
 
 /// Flips a bit in each copy of a text.
-fn damage(cache_file: &mut [u8], text: &str) {
+pub(super) fn damage(cache_file: &mut [u8], text: &str) {
     let places: Vec<_> = memchr::memmem::find_iter(cache_file, text).collect();
     assert!(!places.is_empty(), "the cache file lacks {text}");
     for place in places {

@@ -6,6 +6,7 @@ mod history;
 mod import_plans;
 mod keeping_again;
 mod ledger;
+mod ledger_damage;
 mod losses;
 mod made_pages;
 mod months;
