@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use http::Uri;
 use http::uri::{Authority, Scheme};
+use straightway_mirrors::UpstreamService;
+use straightway_mirrors::record::RecordKind;
 
 use super::hosts::{AllowedHost, HostPattern};
 use super::settings::{OriginAddress, RouteSettings};
@@ -36,8 +38,31 @@ impl RouteSettings {
             return Some(ServerTrust::Allowlisted);
         }
         let address = authority.host().trim_matches(['[', ']']).parse();
-        (*scheme == Scheme::HTTPS && address.ok().is_none_or(is_public))
-            .then_some(ServerTrust::Public)
+        let is_accepted = address.ok().is_none_or(is_public) || self.serves_any_registry();
+        (*scheme == Scheme::HTTPS && is_accepted).then_some(ServerTrust::Public)
+    }
+
+    /// Whether this is an offline mirror of images. It contacts no host, so it needs no list of registries.
+    pub(super) fn serves_any_registry(&self) -> bool {
+        let kind = || RecordKind::of(self.mirror.as_ref()?.preset.about().name);
+        self.offline && kind() == Some(RecordKind::Docker)
+    }
+
+    /// Whether `host` is one of the built-in hosts of the route's mirror.
+    pub(super) fn is_preset_host(&self, host: &str) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| {
+            matches!(mirror.preset.about().service,
+                UpstreamService::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host))
+        })
+    }
+
+    /// Whether `host` is a registry that the route serves only because it is offline.
+    pub(super) fn is_unlisted_registry(&self, host: &str) -> bool {
+        self.serves_any_registry()
+            // In the name of an image, any other word is an owner.
+            && (host.contains(['.', ':']) || host == "localhost")
+            && !self.is_preset_host(host)
+            && host.parse().is_ok_and(|authority| self.allowed_scheme(&authority).is_none())
     }
 
     /// Returns the scheme that `allow_hosts` permits for `authority`, preferring HTTPS. Returns `None` if the host is not listed.

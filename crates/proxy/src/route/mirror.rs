@@ -251,6 +251,7 @@ impl Route {
         let mut place = parse_place(&path, query.as_deref())?;
         if place.host.is_some() {
             self.move_to_origin(preset, &mut place);
+            place = self.registry_as_owner(mirror, &place).unwrap_or(place);
         }
         let is_normalized = is_simple && query.as_deref() == raw_query;
         // Decide whether to send the client's spelling of the URL to the origin. All spellings share the cached response, so forward only
@@ -310,6 +311,22 @@ impl Route {
             place.host = None;
             place.path = path;
         }
+    }
+
+    /// Reads an unlisted registry as an owner at the origin, if the origin can have such an owner. An online mirror reads `HOST/NAME` in
+    /// that way, so going offline changes no key.
+    fn registry_as_owner(
+        &self,
+        mirror: &MirrorSettings,
+        place: &UpstreamLocation,
+    ) -> Option<UpstreamLocation> {
+        let host = place.host.as_deref().filter(|host| self.settings.is_unlisted_registry(host))?;
+        let OriginAddress::Server { authority, .. } = self.settings.origins.first()? else {
+            return None;
+        };
+        let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
+        let path = mirror.preset.path_on(without_default_port(host, "https"), &place.path);
+        mirror.preset.locate_at_origin(&path, place.query.as_deref(), origin)
     }
 
     /// Whether clients may read arbitrary pages under the origin URL. Always true for a route without credentials. A route that has
@@ -376,9 +393,9 @@ impl Route {
         let mut key = format!("{root}{}{query}", place.path);
         let url: Uri = key.parse().ok()?;
         self.settings.trust_for(&url)?;
-        let is_preset_host = matches!(mirror.preset.about().service,
-            UpstreamService::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
-        let is_listed_host = is_preset_host || self.settings.allowed_scheme(&authority).is_some();
+        let is_listed_host = self.settings.is_preset_host(host)
+            || self.settings.allowed_scheme(&authority).is_some()
+            || self.settings.is_unlisted_registry(host);
         // Require a link from the index for an unlisted host, and for a path on the origin's server outside the origin URL. Clients could
         // otherwise read any path there with the route's credentials.
         let needs_link =

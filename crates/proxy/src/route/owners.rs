@@ -3,7 +3,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use http::Uri;
-use straightway_mirrors::{UpstreamLocation, UpstreamService};
+use straightway_mirrors::UpstreamLocation;
 
 use super::allow::ServerTrust;
 use super::settings::{HostHeader, OriginAddress};
@@ -74,7 +74,7 @@ impl<'a> KeyRouteResolver<'a> {
         // No origin matched, so the key may be a mirror's key for another server. Such keys always have a suffix after the URL.
         let server = server_of(url).filter(|_| key.head != url)?;
         let index = if key.form == KeyForm::Blob {
-            routes.iter().position(|route| route.stores_blobs_at(url, server))?
+            self.routes.position_for(server, |route| route.stores_blobs_at(url, server))?
         } else {
             self.mirror_of(server, url)?
         };
@@ -94,7 +94,7 @@ impl<'a> KeyRouteResolver<'a> {
             return None;
         }
         let parsed: Uri = url.parse().ok()?;
-        let index = self.routes.all.iter().position(|route| {
+        let index = self.routes.position_for(server, |route| {
             let path = route.path_for(&parsed).and_then(|path| path.parse::<Uri>().ok());
             path.is_some_and(|path| route.unnormalized_key("", &path) == url)
         });
@@ -104,6 +104,16 @@ impl<'a> KeyRouteResolver<'a> {
 }
 
 impl Routes {
+    /// Returns the index of the first route that `serves` a key of the non-origin `server`. All offline mirrors of images do, so one that
+    /// lists the server comes first, and then one without a `host`, which imports use by default.
+    fn position_for(&self, server: &str, serves: impl Fn(&Route) -> bool) -> Option<usize> {
+        (0..self.all.len()).filter(|index| serves(&self.all[*index])).min_by_key(|index| {
+            let settings = &self.all[*index].settings;
+            let is_unlisted = settings.is_unlisted_registry(host_in(server));
+            (is_unlisted, is_unlisted && settings.host.is_some())
+        })
+    }
+
     /// Finds a route other than `route` that shares the cached response for the origin URL `url`, and would serve it to clients.
     pub(crate) fn other_route_serving(&self, route: &Route, url: &str) -> Option<&Route> {
         let serves_url = |other: &&Route| {
@@ -178,11 +188,11 @@ impl Route {
             return false;
         };
         let host = url.authority().map_or("", |authority| authority.as_str());
-        let is_preset_host = matches!(mirror.preset.about().service,
-            UpstreamService::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
         mirror.preset.about().has_large_files
             && root[server.len()..] == *mirror.preset.base_of_others()
-            && (is_preset_host || self.settings.trust_for(&url) == Some(ServerTrust::Allowlisted))
+            && (self.settings.is_preset_host(host)
+                || self.settings.is_unlisted_registry(host)
+                || self.settings.trust_for(&url) == Some(ServerTrust::Allowlisted))
     }
 }
 
