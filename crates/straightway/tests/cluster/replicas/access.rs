@@ -83,3 +83,25 @@ fn allow_and_deny_close_kept_files_on_every_member_and_remove_none() {
     reload("allow = ['*demo']\ndeny = ['other']\n");
     site.assert_served(None, &shipment.releases);
 }
+
+#[test]
+fn every_holder_serves_its_replicas_after_a_route_has_got_or_lost_its_credentials() {
+    let services = Services::start();
+    let plain = services.routes();
+    let scoped = plain.replace("[[route]]\n", "[[route]]\nrequest_headers = { x-team = 'a' }\n");
+    let mut site = ClusterSite::start(&plain, "64MiB", &["--offline"]);
+    let reload = |site: &ClusterSite, routes: &str| {
+        std::fs::write(&site.settings, routes).unwrap();
+        for at in site.nodes.running() {
+            site.run(at, &["reload"]);
+        }
+    };
+    let shipments = ["before", "after"].map(|name| Shipment::publish(&services, name));
+    site.import(2, &shipments[0]);
+    reload(&site, &scoped);
+    site.import(2, &shipments[1]);
+    site.nodes.kill(2);
+    site.assert_served(None, &shipments[0].releases);
+    reload(&site, &plain);
+    site.assert_served(None, &shipments[1].releases);
+}

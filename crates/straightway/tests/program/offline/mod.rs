@@ -13,6 +13,7 @@ mod months;
 mod records;
 mod registries;
 mod removals;
+mod route_edits;
 mod tags;
 
 use crate::origins::releases::{Release, Services, Source};
