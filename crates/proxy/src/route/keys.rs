@@ -2,7 +2,7 @@
 use std::borrow::Cow;
 
 use super::settings::HostHeader;
-use super::{HostPattern, Route, Routes, bare_host};
+use super::{HostPattern, MirrorRouting, Route, Routes, bare_host};
 
 /// The origin and path that a mirror uses in its keys. They stay the same when the route's origin or path changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,11 +24,13 @@ impl Routes {
         let Some(route) = self.iter().find(|current| current.name() == route.name()) else {
             return false;
         };
+        let is_shared = !route.settings.has_route_scoped_keys()
+            && self
+                .iter()
+                .any(|other| other.name() != route.name() && other.reads_shared_key(stem));
         let is_at_other_route = matches!(self.choose(host, path), Ok(Some(other))
             if other.name() != route.name() && other.has_served(stem, host, path));
-        route.has_served(stem, host, path)
-            && !is_at_other_route
-            && self.other_route_serving(route, stem).is_none()
+        route.has_served(stem, host, path) && !is_at_other_route && !is_shared
     }
 }
 
@@ -96,6 +98,17 @@ impl Route {
         keys.filter(|keys| {
             *keys != self.configured_keys() && self.settings.host_header != HostHeader::Client
         })
+    }
+
+    /// Mirrors of several kinds may have one server as their origin, but each reads only the paths of its kind from the cache.
+    fn reads_shared_key(&self, stem: &str) -> bool {
+        let Some((_, rest)) = self.split_key(stem) else { return false };
+        let is_passed_on = |uri| {
+            self.preset().is_some() && matches!(self.locate(&uri, ""), MirrorRouting::Forwarded)
+        };
+        self.settings.cache
+            && !self.settings.has_route_scoped_keys()
+            && !format!("{}{rest}", self.settings.path).parse::<http::Uri>().is_ok_and(is_passed_on)
     }
 
     /// Whether `host` and `path` lead to the key `stem` at this route's current address, or at a former one.

@@ -137,6 +137,23 @@ fn an_import_follows_its_route_and_reaches_no_other() {
 }
 
 #[test]
+fn only_a_route_that_would_share_an_import_hides_it() {
+    let (services, first) = start();
+    let release = services.publish(Npm, "demo");
+    first.warm(&release.artifact(), &[]);
+    let routes = services.package_routes();
+    let npm = routes.split_inclusive("ttl = '0s'\n").next().unwrap();
+    let site = Site::connected(&with_lines(npm, TEAM_HEADER));
+    site.run(&[&["import", &first.export(&["npm:"])], KEEP].concat());
+    services.fail(503);
+    for (kind, status) in [("huggingface", 200), ("npm", 503)] {
+        reload(&site, &format!("{npm}{}path = '/other/'\n", npm.replace("npm", kind)), "");
+        assert_eq!(site.get(&release.path).status, status, "beside {kind}");
+        assert_eq!(site.get(&release.path.replace("npm", "other")).status, 503);
+    }
+}
+
+#[test]
 fn a_login_retains_its_keep_until_the_service_refuses_it() {
     const TOKEN: &str = "Bearer hf_ann";
     for (before, after) in [("", TEAM_HEADER), (TEAM_HEADER, "")] {
