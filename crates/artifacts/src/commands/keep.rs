@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Addition, File, FileRole, ItemId, LeaseId, LeasePhase, Ledger, NewHold, Text,
+    Addition, File, FileRole, HoldOwner, ItemId, LeaseId, LeasePhase, Ledger, NewHold, Text,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
@@ -132,6 +132,7 @@ impl Artifacts {
         holds: Vec<NewHold>,
         resolved_paths: Vec<ResolvedPaths>,
     ) -> (LedgerAdditions, BTreeSet<Text>) {
+        let settled_tags = settled_tags(&self.ledger.read(), &holds);
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
         let stems = resolved_paths.iter().flat_map(|paths| paths.files.keys()).collect();
         let records = self.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
@@ -160,7 +161,9 @@ impl Artifacts {
             });
         }
         for (route, record) in records {
-            additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
+            let Addition { item, tags, .. } =
+                additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
+            tags.retain(|tag| !settled_tags.contains(&(item.clone(), tag.name.clone())));
         }
         (additions, keys_with_bodies)
     }
@@ -205,6 +208,22 @@ impl Artifacts {
         });
         Ok(KeepList { keeps: keeps.collect(), tags, warnings: Vec::new() })
     }
+}
+
+/// Lists the tags that already lead to the versions which `holds` name exactly. Setting them again would undo a command that moves them
+/// before this one commits.
+fn settled_tags(ledger: &Ledger, holds: &[NewHold]) -> BTreeSet<(ItemId, Text)> {
+    let exact_holds = holds.iter().filter(|hold| hold.owner == HoldOwner::Exact);
+    let mut tags = BTreeSet::new();
+    for name in exact_holds.filter_map(|hold| hold.name.parse::<ArtifactName>().ok()) {
+        for (id, _) in versions_of(ledger, &name) {
+            if matches!(id, ItemId::Version(_, version) if name.version.as_deref() == Some(&**version))
+            {
+                tags.extend(ledger.tags_at(id).map(|tag| (id.clone(), tag.clone())));
+            }
+        }
+    }
+    tags
 }
 
 /// Warns of kept paths whose content the service can replace. A version needs no warning, because its record outlasts its index.

@@ -6,7 +6,7 @@ use straightway_testing::rounds;
 
 use crate::node::commands::Outcome;
 use crate::node::machine::Machine;
-use crate::scenario::{Command, HoldTime, Setup, Step};
+use crate::scenario::{Command, HoldTime, Interruption, Setup, Step, Target};
 use crate::site::{Site, TASK_LIMIT};
 use crate::world::catalog::Repository;
 use crate::world::service::LateAnswer;
@@ -101,5 +101,17 @@ fn the_slices_of_an_import_complete_those_under_the_head_of_a_broken_download() 
     run(&site, Command::Import(version, None));
     for machine in &site.machines {
         assert!(site.finish(download(machine)).expect("an end").expect("a file") == weights.bytes);
+    }
+}
+
+#[test]
+fn the_keep_of_a_commit_does_not_take_a_branch_back_from_an_import() {
+    let import = |number, time| Command::Import(Repository::Model.version(number), Some(time));
+    let keep = Command::Warm(Target::Exact(Repository::Model.version(1)), HoldTime::Minute);
+    // Around these, the import commits between the keep's reading of the tags and its commit.
+    for events in 1..4 {
+        let overlap =
+            Step::Interrupt(0, keep, events, Interruption::Run(0, import(0, HoldTime::Forever)));
+        passes(offline_site(1), vec![Step::Run(0, import(1, HoldTime::Minute)), overlap]);
     }
 }
