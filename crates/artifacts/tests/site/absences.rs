@@ -4,7 +4,7 @@ use std::time::Duration;
 use straightway_cache::Purge;
 
 use crate::node::commands::Outcome;
-use crate::node::start::NAME_LIFETIME;
+use crate::node::routes::NAME_LIFETIME;
 use crate::scenario::{Command, HoldTime, Setup, Step, Target};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};

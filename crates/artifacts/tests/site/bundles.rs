@@ -3,7 +3,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
-use straightway_artifacts::commands::ExportRequest;
 use straightway_mirrors::bundle::{END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
@@ -11,7 +10,7 @@ use straightway_mirrors::{Algorithm, Digest};
 use crate::node::commands::Bundle;
 use crate::scenario::{Command, Setup, Step, Target, Variety};
 use crate::site::Site;
-use crate::world::catalog::{Repository, Version, sha256};
+use crate::world::catalog::{Repository, Tag, Version, sha256};
 
 /// By version, and by whether it is an update of the version before. Each names the default tag.
 type Bundles = BTreeMap<(Version, bool), Bytes>;
@@ -22,6 +21,10 @@ static BUNDLES: [OnceLock<Bundles>; Repository::ALL.len()] =
 
 /// The updates of a site that keeps all versions of a repository, by the version that each adds.
 static KEPT_UPDATES: LazyLock<BTreeMap<Version, Bytes>> = LazyLock::new(make_kept_updates);
+
+/// By repository, the bundles of [`Command::ImportStable`] and [`Command::UpdateStable`].
+static STABLE_BUNDLES: [OnceLock<[Bytes; 2]>; Repository::ALL.len()] =
+    [const { OnceLock::new() }; Repository::ALL.len()];
 
 /// Makes the bundles of these repositories. Must be called before a site starts, because this starts one for each version.
 pub(crate) fn prepare(repositories: &[Repository]) {
@@ -40,9 +43,13 @@ pub(crate) fn prepare_for(steps: &[Step]) {
 /// `None`: the command is no import.
 pub(crate) fn for_command(command: Command) -> Option<Bytes> {
     match command {
-        Command::Import(version, _) => Some(bundle(version, false)),
+        Command::Import(version, _) | Command::DryRun(version) | Command::Repair(version) => {
+            Some(bundle(version, false))
+        }
         Command::Update(version, _) => Some(bundle(version, true)),
         Command::UpdateKept(version) => Some(KEPT_UPDATES[&version].clone()),
+        Command::ImportStable(repository) => Some(stable_bundles(repository)[0].clone()),
+        Command::UpdateStable(repository) => Some(stable_bundles(repository)[1].clone()),
         _ => None,
     }
 }
@@ -84,11 +91,10 @@ fn bundle(version: Version, is_update: bool) -> Bytes {
 }
 
 fn make_bundles(repository: Repository) -> Bundles {
-    let setup = Setup { members: 1, is_offline: false, network: None, variety: Variety::Uniform };
     let mut bundles = BTreeMap::new();
     let mut earlier_files = BTreeSet::new();
     for version in repository.versions() {
-        let source = Site::start(setup).expect("a node");
+        let source = source_site(false);
         source.service.state().tags.insert(repository, version.number);
         let make = |since| match repository {
             Repository::Own => {
@@ -108,23 +114,47 @@ fn make_bundles(repository: Repository) -> Bundles {
 }
 
 fn make_kept_updates() -> BTreeMap<Version, Bytes> {
-    let setup = Setup { members: 1, is_offline: true, network: None, variety: Variety::Uniform };
     prepare(&Repository::WITH_KEPT_UPDATES);
     let mut updates = BTreeMap::new();
     for repository in Repository::WITH_KEPT_UPDATES {
-        let source = Site::start(setup).expect("a node");
+        let source = source_site(true);
         let mut since = BTreeSet::new();
         for version in repository.versions() {
             source.import(version);
-            let request = ExportRequest { kept: true, since, ..ExportRequest::default() };
-            let exporting =
-                source.machines[0].spawn(|node| async move { node.export_as(request).await });
-            let update = source.finish(exporting).expect("an end").expect("an export");
+            let update = backup_of(&source, since);
             updates.insert(version, update.bytes);
             since = update.files;
         }
     }
     updates
+}
+
+fn stable_bundles(repository: Repository) -> &'static [Bytes; 2] {
+    STABLE_BUNDLES[repository as usize].get_or_init(|| {
+        prepare(&[repository]);
+        let source = source_site(true);
+        source.import(repository.version(0));
+        source.succeeds(0, Command::Tag(repository.version(0), Tag::Stable));
+        let first = backup_of(&source, BTreeSet::new());
+        source.import(repository.version(1));
+        [first.bytes, backup_of(&source, first.files).bytes]
+    })
+}
+
+fn source_site(is_offline: bool) -> Site {
+    Site::start(Setup {
+        members: 1,
+        disks: 1,
+        is_offline,
+        network: None,
+        variety: Variety::Uniform,
+    })
+    .expect("a node")
+}
+
+fn backup_of(source: &Site, since: BTreeSet<EarlierFile>) -> Bundle {
+    let exporting = source.machines[0].spawn(|node| async move { node.back_up(since).await });
+    source.finish(exporting).expect("an end").expect("an export")
 }
 
 fn exported(source: &Site, repository: Repository, since: BTreeSet<EarlierFile>) -> Bundle {

@@ -6,6 +6,7 @@
 //! | `SITE_SEED` | 0 | the first seed; each further scenario has the next |
 //! | `SITE_SEEDS` | 40, or 200 with `STRAIGHTWAY_ALL` | the number of seeds |
 //! | `SITE_MINUTES` | | runs seeds for this time instead |
+//! | `SITE_WITH` | | skips the seeds whose printed scenario lacks one of these texts, such as `members: 1+Unmount` |
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
 #![cfg(target_os = "linux")]
@@ -22,6 +23,7 @@ mod imports;
 mod late_entries;
 mod long_commands;
 mod node;
+mod only_copy;
 mod operator;
 mod oracle;
 mod other_members;
@@ -199,7 +201,7 @@ fn a_keep_waits_wherever_the_quota_runs_out() {
 }
 
 fn offline_site(members: usize) -> Setup {
-    Setup { members, is_offline: true, network: None, variety: Variety::Uniform }
+    Setup { members, disks: 1, is_offline: true, network: None, variety: Variety::Uniform }
 }
 
 /// Runs a scenario that few seeds have.
@@ -217,20 +219,24 @@ fn search(shard: u64) {
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
     let count =
         variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { rounds(20, 200) });
+    let wanted = std::env::var("SITE_WITH").unwrap_or_default();
     let began = Instant::now();
     let mut failed = Vec::new();
     let mut seeds_run = 0;
-    for seed in (first..first + count).filter(|seed| seed % SHARDS == shard) {
+    let seeds = (first..first + count).filter(|seed| seed % SHARDS == shard);
+    for seed in seeds.take_while(|_| time.is_none_or(|time| began.elapsed() < time)) {
         let scenario = generate(seed);
+        let text = format!("{scenario:?}");
+        if !wanted.split('+').all(|part| text.contains(part)) {
+            continue;
+        }
         seeds_run += 1;
         if let Err(failure) = run(&scenario) {
             println!("seed {seed} fails after {:.0?}", began.elapsed());
             failed.push(seed);
             report(scenario, failure);
         }
-        if failed.len() as u64 >= variable("SITE_FAILURES").unwrap_or(1)
-            || time.is_some_and(|time| began.elapsed() >= time)
-        {
+        if failed.len() as u64 >= variable("SITE_FAILURES").unwrap_or(1) {
             break;
         }
     }

@@ -1,6 +1,5 @@
 //! Single steps, for the tests that need more exact answers than the oracle demands.
 use std::collections::BTreeSet;
-use std::fs;
 
 use serde_json::json;
 use straightway_artifacts::keep::messages::{LeaseRequest, LeaseResponse};
@@ -8,7 +7,7 @@ use straightway_artifacts::warm::{Keeper as _, WarmError};
 
 use crate::bundles;
 use crate::node::commands::Outcome;
-use crate::node::machine::replace_file;
+use crate::node::machine::change_file;
 use crate::scenario::{Command, HoldTime};
 use crate::site::Site;
 use crate::world::catalog::{File, Repository, Version};
@@ -92,8 +91,9 @@ impl Site {
         change: fn(Vec<u8>, Version) -> Vec<u8>,
     ) {
         self.kill(index);
-        let path = self.machines[index].cache_file();
-        replace_file(&path, &change(fs::read(&path).expect("a cache file"), version));
+        for path in self.machines[index].cache_files() {
+            change_file(&path, |file| change(file, version));
+        }
         self.start_machine(index).expect("a start");
     }
 }

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use straightway_artifacts::warm::Transport as _;
 use straightway_proxy::{HIDDEN_FAILURE_HEADER, WARM_HEADER};
 
-use crate::node::start::NAME_LIFETIME;
+use crate::node::routes::NAME_LIFETIME;
 use crate::scenario::{Command, HoldTime, Setup, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;

@@ -10,7 +10,7 @@ use straightway_proxy::explain::{CHECK_COMMAND, CheckReport, EXPLAIN_HEADER, WIT
 use straightway_testing::origin::{Asked, Origin, Reply};
 
 use crate::node::machine::Machine;
-use crate::node::start::MirrorSettings;
+use crate::node::routes::MirrorSettings;
 use crate::scenario::{Command, HoldTime, Setup, Target, Variety};
 use crate::site::Site;
 use crate::world::catalog::{File, Repository, sha256};
@@ -84,7 +84,8 @@ fn site_with_leased_layer(
     let registry = Origin::answering(move |asked| answer(asked, &served));
     let mut site = Site::start(offline_site(4)).expect("a cluster");
     site.add(Machine::new(5, 80 << 20)).expect("a member");
-    let mirrors = MirrorSettings { service_url: registry.url(), is_offline: false };
+    let mirrors =
+        MirrorSettings { service_url: registry.url(), is_offline: false, ..site.mirrors() };
     for node in site.machines.iter().filter_map(Machine::node) {
         node.set_mirrors(&mirrors);
     }

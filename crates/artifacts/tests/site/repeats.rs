@@ -5,7 +5,7 @@ use bytes::Bytes;
 use straightway_artifacts::warm::KeepDuration;
 
 use crate::node::commands::Outcome;
-use crate::node::start::NAME_LIFETIME;
+use crate::node::routes::NAME_LIFETIME;
 use crate::scenario::{Command, HoldTime, Setup, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;

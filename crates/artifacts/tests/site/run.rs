@@ -1,39 +1,37 @@
 //! [`Run`]: takes the steps of a scenario at a site, and checks the invariants after each one.
+mod backups;
+mod commands;
+mod disks;
 mod machines;
 mod quota;
+mod settings;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use straightway_artifacts::TagChanges;
 
-use self::machines::flip_metadata;
-pub(crate) use self::machines::{falsify_body, flip_body};
+pub(crate) use self::commands::OVERTAKING_LIMIT;
+pub(crate) use self::disks::{falsify_body, flip_body};
 use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
-use crate::node::commands::Outcome;
-use crate::node::start::{NAME_LIFETIME, StartError};
-use crate::oracle::export::judge_export;
+use crate::node::routes::NAME_LIFETIME;
+use crate::node::start::StartError;
 use crate::oracle::history::judge_history;
 use crate::oracle::judge::{Invariant, Violation, judge};
-use crate::oracle::model::{EndedCommand, Model};
-use crate::oracle::observe::Observation;
-use crate::scenario::{CatchUp, Command, HoldTime, Interruption, Pick, Scenario, Step, Variety};
-use crate::site::{Site, TASK_LIMIT};
-use crate::world::catalog::{File, Repository, Version};
-use crate::world::service::{GUEST_LOGIN, LateAnswer};
-use crate::world::time::Task;
+use crate::oracle::model::Model;
+use crate::oracle::observe::{Observation, Wanted};
+use crate::oracle::printed_tags::{judge_printed_tags, kept_tags};
+use crate::scenario::{Activation, CatchUp, Command, Scenario, Step, Variety};
+use crate::site::Site;
+use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::wall_clock::now_ms;
 
 /// The seconds that pass between the looks at a site that breaks an invariant which may lag.
 const LAG_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
-/// How long a command may run while an earlier one stands still, because it may wait for that one.
-pub(crate) const OVERTAKING_LIMIT: Duration = Duration::from_millis(200);
-/// The time after which the work has ended that a command has left to tasks.
-const AFTERMATH: Duration = Duration::from_secs(20);
-/// A node ends a lease within this time if the command has never learned of it, because the answer was lost.
-const ABANDONED_LEASE_LIMIT: Duration = Duration::from_secs(1);
+/// Within this time, a member has noticed that it is cut off or back.
+const NOTICE_TIME: Duration = Duration::from_secs(3);
 const WRONG_CLOCK_TIME: Duration = Duration::from_mins(2);
 /// Longer than the lease of a command that was cut off.
 const LEASE_LIMIT: Duration = Duration::from_mins(7);
@@ -44,6 +42,11 @@ pub(crate) struct Run {
     models: Vec<Model>,
     /// The versions that a step may have stored.
     versions: BTreeSet<Version>,
+    has_stable_tags: bool,
+    /// The [`kept_tags`] after the last step.
+    kept_tags: Vec<(Tag, Version)>,
+    /// The tags that the last command has printed. `None`: it has failed, or was left out.
+    printed_tags: Option<TagChanges>,
     backup: Option<Backup>,
     /// Whether the site may have stored files for another URL than a joining node has.
     has_had_new_url: bool,
@@ -57,17 +60,12 @@ pub(crate) struct Run {
 
 struct Backup {
     machine: usize,
-    cache_file: Vec<u8>,
+    cache_files: Vec<Vec<u8>>,
+    /// The disk that [`Step::Restore`] puts back.
+    disk: usize,
     /// Those of that moment, to which a single node goes back.
     models: Vec<Model>,
     is_of_member: bool,
-}
-
-/// A command that is under way.
-struct Running {
-    command: Command,
-    began_ms: u64,
-    task: Task<Outcome>,
 }
 
 /// A broken invariant, with what has led to it.
@@ -91,6 +89,9 @@ pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
         site,
         models: vec![Model::default()],
         versions: BTreeSet::new(),
+        has_stable_tags: false,
+        kept_tags: Vec::new(),
+        printed_tags: None,
         backup: None,
         has_had_new_url: false,
         needed_machine: needed_machine(scenario),
@@ -128,7 +129,23 @@ impl Run {
             self.site.timeline.rest();
             self.site.service.state().own_name_requests = 0;
         }
-        self.check(matches!(step, Step::Return(_)), matches!(step, Step::Run(..)))
+        let has_healed = matches!(step, Step::Return(_));
+        let seen = self
+            .check(matches!(step, Step::Run(..)), |model, seen| judge(model, seen, has_healed))?;
+        if has_healed {
+            self.note_mended(&seen);
+        }
+        let before = std::mem::replace(&mut self.kept_tags, kept_tags(&self.models, &seen));
+        match (step, &self.printed_tags) {
+            (Step::Run(_, Command::DryRun(_)), _) => {
+                judge_printed_tags(&before, &TagChanges::default(), &seen)
+            }
+            // A purge may take the file by which clients follow a tag, and leave the tag.
+            (Step::Run(_, command), Some(printed)) if !matches!(command, Command::Purge(_)) => {
+                judge_printed_tags(&before, printed, &seen)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A hold may end between the answers of two members.
@@ -158,6 +175,9 @@ impl Run {
                 self.overtake(client, operator, version, answer)?;
             }
             Step::RefuseRebuilt(pick, version) => self.refuse_rebuilt(pick, version)?,
+            Step::Rehearse(pick, version) => self.rehearse(pick, version)?,
+            Step::TryBackup(pick) => self.try_backup(pick)?,
+            Step::Edit(setting, activation) => self.edit(setting, activation)?,
             Step::Wait(time) => site.timeline.pass(time),
             Step::Kill(pick) => self.kill(pick)?,
             Step::CutOff(pick) => self.cut_off(pick),
@@ -166,20 +186,17 @@ impl Run {
             Step::Join(content) => self.join(content)?,
             Step::RemoveMember(pick) => self.remove_member(pick)?,
             Step::Rescue(founder, first) => self.rescue(founder, first)?,
-            Step::LoseDisk(_) if site.machines.len() == 1 => {}
-            Step::LoseDisk(pick) => self.damage(self.site.pick_present(pick), |_| None)?,
+            Step::LoseDisk(pick) => self.lose_disk(pick)?,
             Step::AddDisk => self.add_disk()?,
+            Step::Unmount(pick, command) => self.unmount(pick, command)?,
             Step::BackUp(pick) => self.back_up(pick),
             Step::Restore => self.restore()?,
-            Step::FlipBody(pick, version) => {
-                self.damage(self.site.pick_present(pick), |file| Some(flip_body(file, version)))?;
-            }
+            Step::RestoreAll => self.restore_all()?,
+            Step::Wipe(pick, stretch) => self.wipe(pick, stretch)?,
+            Step::FlipBody(pick, version) => self.flip_bodies(pick, version)?,
             Step::Falsify(pick, operator, version) => self.falsify(pick, operator, version)?,
             Step::Decay(version) => self.decay(version)?,
-            Step::FlipMetadata(pick, version, place) => {
-                let flip = |file| Some(flip_metadata(file, version, place));
-                self.damage(self.site.pick_present(pick), flip)?;
-            }
+            Step::FlipMetadata(pick, version, choice) => self.flip_name(pick, version, choice)?,
             Step::Flood => {
                 let present = site.machines.iter().filter(|machine| machine.is_present());
                 let floods: Vec<_> = present
@@ -203,10 +220,7 @@ impl Run {
             Step::NewUrl => {
                 self.has_had_new_url = true;
                 site.service.state().has_moved ^= true;
-                for machine in site.machines.iter().filter(|machine| machine.node().is_some()) {
-                    let mirrors = site.mirrors();
-                    site.finish(machine.spawn(|node| async move { node.set_mirrors(&mirrors) }));
-                }
+                self.activate(Activation::Reload)?;
             }
             Step::WrongClock(pick, error_seconds, command) => {
                 let clock = site.machines[site.pick_present(pick)].clock;
@@ -221,22 +235,23 @@ impl Run {
     }
 
     /// Drops the models that contradict the site. Fails if none is left, also after the members had time to notice what has happened.
-    fn check(&mut self, has_healed: bool, follows_command: bool) -> Result<(), Violation> {
+    fn check(
+        &mut self,
+        follows_command: bool,
+        judge: impl Fn(&Model, &Observation) -> Result<(), Violation>,
+    ) -> Result<Observation, Violation> {
         // Otherwise the service would make up for a loss.
         let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
         let mut waits = LAG_SECONDS.into_iter().map(Duration::from_secs);
         loop {
             let seen = self.observe()?;
-            let verdicts = self.models.iter().map(|model| judge(model, &seen, has_healed));
+            let verdicts = self.models.iter().map(|model| judge(model, &seen));
             let verdicts: Vec<_> = verdicts.collect();
             if verdicts.iter().any(Result::is_ok) {
                 let mut verdicts = verdicts.iter();
                 self.models.retain(|_| verdicts.next().is_some_and(Result::is_ok));
-                if has_healed {
-                    self.note_mended(&seen);
-                }
                 self.site.service.state().is_down = was_down;
-                return Ok(());
+                return Ok(seen);
             }
             let violations: Vec<_> = verdicts.into_iter().filter_map(Result::err).collect();
             let may_lag =
@@ -250,8 +265,12 @@ impl Run {
 
     fn observe(&mut self) -> Result<Observation, Violation> {
         self.turn += 1;
-        Observation::of(&self.site, &self.versions, self.turn)
+        Observation::of(&self.site, &self.wanted(), self.turn)
             .ok_or_else(|| Invariant::Sound.broken("a request does not end"))
+    }
+
+    fn wanted(&self) -> Wanted {
+        Wanted { versions: self.versions.clone(), has_stable_tags: self.has_stable_tags }
     }
 
     fn note_mended(&mut self, seen: &Observation) {
@@ -306,225 +325,6 @@ impl Run {
 
     fn change_models(&mut self, change: impl Fn(&mut Model)) {
         self.models.iter_mut().for_each(change);
-    }
-}
-
-/// Commands and clients.
-impl Run {
-    fn run_command(&mut self, pick: Pick, command: Command) -> Result<(), Violation> {
-        let running = self.begin(pick, command, false);
-        let ended = self.end(vec![running])?.remove(0);
-        let has_succeeded = match &ended.outcome {
-            Outcome::Done(kept) => !(command.keeps() && kept.is_empty()),
-            Outcome::Exported(_) => true,
-            Outcome::NoRoom => {
-                command.stores().iter().any(|version| version.repository == Repository::Large)
-            }
-            Outcome::Failed(_) => self.may_fail(command),
-        };
-        if has_succeeded {
-            return Ok(());
-        }
-        Err(Invariant::Sound.broken("a command has no effect, although nothing hinders it"))
-    }
-
-    /// Whether a command may lack the service, or content that it builds on.
-    fn may_fail(&self, command: Command) -> bool {
-        let service = self.site.service.state();
-        let is_offered = |version: &Version| {
-            version.repository != Repository::Own && !service.withdrawn.contains(version)
-        };
-        let absent = self.site.absent();
-        let is_safe = |version: Version| {
-            self.models.iter().all(|model| model.is_safe(version, now_ms(), &absent))
-        };
-        let has_all = match command {
-            Command::Import(..) | Command::PurgeAll | Command::Purge(_) => true,
-            Command::Warm(target, _) => {
-                !self.site.setup.is_offline
-                    && !service.is_down
-                    && target.versions().iter().all(is_offered)
-            }
-            Command::Verify(version) | Command::Export(version) | Command::Remove(version) => {
-                is_safe(version)
-            }
-            Command::ExportKept => {
-                let held = self.versions.iter().copied().filter(|version| {
-                    self.models.iter().any(|model| model.may_be_held(*version, now_ms()))
-                });
-                let mut held = held.peekable();
-                held.peek().is_some() && held.all(is_safe)
-            }
-            // An absent member may have files of the earlier versions that it lists.
-            Command::UpdateKept(version) => {
-                let base = version.repository.version(version.number - 1);
-                absent.is_empty() && (is_safe(base) || is_safe(version))
-            }
-            Command::Prune(repository) => repository.versions().any(is_safe),
-            Command::RemoveAll(_) => !absent.is_empty(),
-            _ => false,
-        };
-        !has_all
-    }
-
-    fn interrupt(
-        &mut self,
-        pick: Pick,
-        command: Command,
-        events: u32,
-        how: Interruption,
-    ) -> Result<(), Violation> {
-        let network = self.site.network.clone();
-        network.breakpoint.arm(events);
-        let mut first = self.begin(pick, command, true);
-        self.site
-            .timeline
-            .run_until(TASK_LIMIT, || network.breakpoint.is_hit() || first.task.has_ended());
-        network.breakpoint.arm(0);
-        let mut second = None;
-        match how {
-            Interruption::Leave => first.task.abort(),
-            Interruption::Kill(pick) => self.kill(pick)?,
-            Interruption::CutOff(pick) => self.cut_off(pick),
-            Interruption::Lose(fate) => *network.next_fate.lock() = fate,
-            Interruption::Run(pick, command) => {
-                let running = self.begin(pick, command, false);
-                let running = second.insert(running);
-                self.site.timeline.run_until(OVERTAKING_LIMIT, || running.task.has_ended());
-            }
-        }
-        network.breakpoint.release();
-        self.end([first].into_iter().chain(second).collect())?;
-        if matches!(how, Interruption::Lose(_)) {
-            self.site.timeline.pass(ABANDONED_LEASE_LIMIT);
-        }
-        Ok(())
-    }
-
-    fn begin(&mut self, pick: Pick, command: Command, is_watched: bool) -> Running {
-        self.versions.extend(command.stores());
-        let began_ms = now_ms();
-        let network = self.site.network.clone();
-        let task = self.site.machines[self.site.pick_present(pick)].spawn(|node| async move {
-            let running = Box::pin(node.run(command, bundles::for_command(command)));
-            if is_watched { network.breakpoint.watch(running).await } else { running.await }
-        });
-        Running { command, began_ms, task }
-    }
-
-    /// Waits for commands that overlap, and lets them take effect in each order.
-    fn end(&mut self, mut commands: Vec<Running>) -> Result<Vec<EndedCommand>, Violation> {
-        let timeline = &self.site.timeline;
-        if !timeline
-            .run_until(TASK_LIMIT, || commands.iter_mut().all(|started| started.task.has_ended()))
-        {
-            return Err(Invariant::Sound.broken("a command does not end"));
-        }
-        let outputs: Vec<_> = commands
-            .into_iter()
-            .map(|started| (started.command, started.began_ms, started.task.output()))
-            .collect();
-        if outputs.iter().any(|(.., outcome)| outcome.is_none()) {
-            timeline.pass(AFTERMATH);
-        }
-        let mut ended = Vec::new();
-        for (command, began_ms, outcome) in outputs {
-            let outcome = outcome.unwrap_or_else(Outcome::cut_off);
-            self.history.push(format!("  {command:?}: {outcome:?}"));
-            let absent = self.site.absent();
-            ended.push(EndedCommand { command, outcome, began_ms, ended_ms: now_ms(), absent });
-        }
-        for overlapping in ended.iter().filter(|_| ended.len() > 1) {
-            self.change_models(|model| model.note_begun(overlapping.command));
-        }
-        let earlier = std::mem::take(&mut self.models);
-        for _ in 0..ended.len() {
-            let follow = |models: Vec<Model>, ended| {
-                models.iter().flat_map(|model| model.after(ended)).collect()
-            };
-            for model in ended.iter().fold(earlier.clone(), follow) {
-                if !self.models.contains(&model) {
-                    self.models.push(model);
-                }
-            }
-            ended.reverse();
-        }
-        for command in &ended {
-            judge_export(command, &earlier, &self.models)?;
-        }
-        Ok(ended)
-    }
-
-    /// The gated model is pulled by the guest.
-    fn pull(&mut self, pick: Pick, version: Version) {
-        let login = (version.repository == Repository::Gated).then_some(GUEST_LOGIN);
-        let pulling = self.site.machines[self.site.pick_present(pick)].spawn(|node| async move {
-            for file in version.files() {
-                drop(node.download(version.repository, &file.path, login).await);
-            }
-        });
-        self.site.finish(pulling);
-        self.versions.insert(version);
-        if !self.site.setup.is_offline {
-            self.change_models(|model| model.note_pull(version));
-        }
-    }
-
-    fn overtake(
-        &mut self,
-        client: Pick,
-        operator: Pick,
-        version: Version,
-        answer: LateAnswer,
-    ) -> Result<(), Violation> {
-        self.site.service.state().late_answer = Some(answer);
-        let pulling = self.site.machines[self.site.pick_present(client)].spawn(|node| async move {
-            let download =
-                |file: &'static File| node.download(version.repository, &file.path, None);
-            join_all(version.files().iter().map(download)).await;
-        });
-        self.site.timeline.pass(OVERTAKING_LIMIT);
-        self.change_models(|model| model.note_pull(version));
-        let imported =
-            self.run_command(operator, Command::Import(version, Some(HoldTime::Forever)));
-        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
-        self.site.service.state().end_delay();
-        self.site.finish(pulling);
-        self.site.timeline.pass(AFTERMATH);
-        self.site.service.state().is_down = was_down;
-        imported
-    }
-
-    /// The models stay as they are, because the import must have no effect.
-    fn refuse_rebuilt(&self, pick: Pick, version: Version) -> Result<(), Violation> {
-        if !self.models.iter().all(|model| model.is_safe(version, now_ms(), &self.site.absent())) {
-            return Ok(());
-        }
-        let mut bundle = bundles::rebuilt_package(version);
-        bundle.truncate(bundle.len() - 1);
-        for time in [Some(HoldTime::Forever), None] {
-            let importing = self.site.machines[self.site.pick_present(pick)]
-                .spawn(|node| node.run(Command::Import(version, time), Some(bundle.clone())));
-            let outcome = self.site.finish(importing);
-            if !matches!(&outcome, Some(Outcome::Failed(reason)) if reason.contains("is cut off")) {
-                return Err(Invariant::Sound.broken(format_args!("a cut bundle gives {outcome:?}")));
-            }
-        }
-        Ok(())
-    }
-
-    fn revoke(&mut self, pick: Pick) {
-        self.site.service.state().is_guest_revoked = true;
-        self.site.timeline.pass(2 * NAME_LIFETIME);
-        let gated = self.versions.iter().filter(|version| version.repository == Repository::Gated);
-        let mut is_refused = true;
-        for version in gated.copied().collect::<Vec<_>>() {
-            self.site.service.state().guest_refusals = 0;
-            self.pull(pick, version);
-            is_refused &= self.site.service.state().guest_refusals > 0;
-        }
-        self.site.timeline.pass(NAME_LIFETIME);
-        self.change_models(|model| model.is_guest_revoked |= is_refused);
     }
 }
 

@@ -1,21 +1,27 @@
 //! [`Site`]: the machines of a node or a cluster, with their service and their time.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::link::Network;
 use crate::cluster::log::Log;
 use crate::node::machine::Machine;
-use crate::node::start::{MemberSettings, MirrorSettings, StartError};
+use crate::node::routes::MirrorSettings;
+use crate::node::start::{MemberSettings, StartError};
+use crate::scenario::setting::Setting;
 use crate::scenario::{Pick, Setup, Variety};
 use crate::world::service::Service;
 use crate::world::time::{Task, Timeline};
 
 const CACHE_BYTES: u64 = 8 << 20;
+pub(crate) const ROOMY_CACHE_BYTES: u64 = 20 << 20;
 /// The simulated time within which a command or a request ends.
 pub(crate) const TASK_LIMIT: Duration = Duration::from_mins(10);
 
 pub(crate) struct Site {
     pub(crate) setup: Setup,
+    /// The settings of the routes that differ from the usual ones.
+    pub(crate) edits: BTreeSet<Setting>,
     pub(crate) machines: Vec<Machine>,
     /// `None`: the site is a single node.
     pub(crate) log: Option<Arc<Log>>,
@@ -30,6 +36,7 @@ impl Site {
     pub(crate) fn start(setup: Setup) -> Result<Self, StartError> {
         let mut site = Self {
             setup,
+            edits: BTreeSet::new(),
             machines: Vec::new(),
             log: None,
             network: Arc::new(Network::new(setup.network.unwrap_or_default())),
@@ -41,8 +48,11 @@ impl Site {
         if setup.members > 1 {
             site.found_cluster();
         }
-        for _ in 0..setup.members {
-            let machine = site.new_machine();
+        for index in 0..setup.members {
+            let mut machine = site.new_machine();
+            if index == 0 {
+                (1..setup.disks).for_each(|_| machine.add_disk());
+            }
             site.add(machine)?;
         }
         Ok(site)
@@ -54,6 +64,7 @@ impl Site {
             Variety::UnequalSizes if self.machines_made % 2 == 1 => 2 * CACHE_BYTES,
             Variety::OneLarge if self.machines_made == 0 => 3 * CACHE_BYTES,
             Variety::OneLarge => CACHE_BYTES / 4,
+            Variety::Roomy => ROOMY_CACHE_BYTES,
             _ => CACHE_BYTES,
         };
         self.machines_made += 1;
@@ -98,7 +109,11 @@ impl Site {
     }
 
     pub(crate) fn mirrors(&self) -> MirrorSettings {
-        MirrorSettings { service_url: self.service.url(), is_offline: self.setup.is_offline }
+        MirrorSettings {
+            service_url: self.service.url(),
+            is_offline: self.setup.is_offline,
+            edits: self.edits.clone(),
+        }
     }
 
     /// The indices of the machines that run and reach each other. They are a majority between two steps.

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -22,23 +22,26 @@ use straightway_artifacts::warm::{
     KeepDuration, KeepListFuture, Keeper, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
     Platform, Transport, WarmError, WarmObserver, WarmOptions, WarmRun, WarmTarget,
 };
-use straightway_artifacts::{KeepError, Requester};
+use straightway_artifacts::{KeepError, Requester, TagChanges};
 use straightway_cache::Purge;
 use straightway_mirrors::bundle::{EarlierFile, ImportMode};
 use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::mpsc;
 
-use super::http::{NODE_HOST, status};
+use super::http::status;
+use super::routes::NODE_HOST;
 use super::start::Node;
 use crate::cluster::link::COPIES;
 use crate::scenario::{Command, HoldTime, Target};
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::service::OPERATOR_LOGIN;
 
 /// A bundle arrives in pieces of this length.
 const CHUNK_BYTES: usize = 64 << 10;
 
+static OPERATOR: LazyLock<BundleOperator> =
+    LazyLock::new(|| BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() });
 static REQUESTER: Requester =
     Requester { token: None, client: Some(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7))) };
 
@@ -84,12 +87,29 @@ impl Node {
     /// `bundle` is that of an import.
     pub(crate) async fn run(self: Arc<Self>, command: Command, bundle: Option<Bytes>) -> Outcome {
         let nothing_kept = |()| Vec::new();
+        *self.printed_tags.lock() = TagChanges::default();
+        let input = || chunks(bundle.as_ref().expect("a bundle"));
         let result = match command {
             Command::Import(_, time) | Command::Update(_, time) => {
-                self.import(chunks(&bundle.expect("a bundle")), time).await
+                self.import(input(), import_request(time)).await
             }
-            Command::UpdateKept(_) => {
-                self.import(chunks(&bundle.expect("a bundle")), Some(HoldTime::Forever)).await
+            Command::UpdateKept(_) | Command::ImportStable(_) | Command::UpdateStable(_) => {
+                self.import(input(), import_request(Some(HoldTime::Forever))).await
+            }
+            Command::DryRun(_) => {
+                let request = import_request(Some(HoldTime::Forever));
+                self.import(input(), ImportRequest { is_dry_run: true, ..request }).await
+            }
+            Command::Repair(_) => {
+                let purpose = ImportPurpose::Repair;
+                self.import(input(), ImportRequest { purpose, ..import_request(None) }).await
+            }
+            Command::Tag(version, tag) => self.tag(version, tag).await.map(nothing_kept),
+            Command::RemoveStable(version) => {
+                self.remove(&version.repository.name_with(Tag::Stable)).await.map(nothing_kept)
+            }
+            Command::ReleaseStable(version) => {
+                self.release(&version.repository.name_with(Tag::Stable)).await.map(nothing_kept)
             }
             Command::ExportKept => return self.export_kept().await,
             Command::Warm(target, time) => self.warm(target, Some(keep_time(time))).await,
@@ -133,7 +153,26 @@ impl Node {
     }
 
     pub(crate) async fn prune(&self, request: PruneRequest) -> CommandResult<PruneReport> {
-        Ok(self.artifacts.prune(request, &operator(), &REQUESTER).await?)
+        Ok(self.artifacts.prune(request, &OPERATOR, &REQUESTER).await?)
+    }
+
+    pub(crate) async fn confirm(&self) -> CommandResult<()> {
+        self.artifacts.confirm().await?;
+        Ok(())
+    }
+
+    async fn tag(&self, version: Version, tag: Tag) -> CommandResult<()> {
+        let name = self.artifacts.parse_required_name(&version.name(), false)?;
+        let report =
+            self.artifacts.tag(&name, version.repository.tag_name(tag), &REQUESTER).await?;
+        *self.printed_tags.lock() = report.tags;
+        Ok(())
+    }
+
+    async fn release(&self, name: &str) -> CommandResult<()> {
+        let released = self.artifacts.keeps.release(name, None, &REQUESTER).await?;
+        *self.printed_tags.lock() = released.tags;
+        Ok(())
     }
 
     /// The first half of `cluster remove`.
@@ -154,28 +193,20 @@ impl Node {
     ) -> CommandResult<Vec<KeepSummary>> {
         let half = chunks(&bundle.split_to(bundle.len() / 2));
         let rest = stream::once(pause).flat_map(move |()| chunks(&bundle));
-        self.import(half.chain(rest), Some(HoldTime::Forever)).await
+        self.import(half.chain(rest), import_request(Some(HoldTime::Forever))).await
     }
 
     async fn import(
         &self,
         chunks: impl Stream<Item = Bytes> + Send,
-        time: Option<HoldTime>,
+        request: ImportRequest<'static>,
     ) -> CommandResult<Vec<KeepSummary>> {
         let arriving = chunks.then(|chunk| async {
             tokio::task::yield_now().await;
             Ok(chunk)
         });
-        let request = ImportRequest {
-            operator: &operator(),
-            requester: &REQUESTER,
-            mode: ImportMode::Artifacts,
-            keep: time.map(keep_time),
-            skips_missing: false,
-            purpose: ImportPurpose::Publish,
-            is_dry_run: false,
-        };
-        let (_, kept) = self.artifacts.import(&self.proxy, request, arriving.boxed()).await?;
+        let (report, kept) = self.artifacts.import(&self.proxy, request, arriving.boxed()).await?;
+        *self.printed_tags.lock() = report.tags;
         Ok(kept.keeps)
     }
 
@@ -196,6 +227,7 @@ impl Node {
             None => warming.run().await?,
         }
         let summary = warming.summary();
+        self.printed_tags.lock().clone_from(&summary.tags);
         if !summary.is_success() {
             return Err(failures.0.lock().join("; ").into());
         }
@@ -241,6 +273,7 @@ impl Node {
             .artifacts
             .remove(&self.artifacts.parse_required_name(name, false)?, false, &REQUESTER)
             .await?;
+        *self.printed_tags.lock() = removal.kept.tags;
         match removal.missing_members.first() {
             Some(member) => Err(format!("member {} does not answer", member.id).into()),
             None if removal.may_leave_parts => Err("parts may stay".into()),
@@ -253,7 +286,8 @@ impl Node {
     }
 
     pub(crate) async fn purge(&self, what: Purge) -> CommandResult<()> {
-        self.artifacts.purge(what, &REQUESTER).await?;
+        let (_, kept) = self.artifacts.purge(what, &REQUESTER).await?;
+        *self.printed_tags.lock() = kept.tags;
         Ok(())
     }
 
@@ -274,7 +308,7 @@ impl Node {
     }
 
     pub(crate) fn prefix_of(&self, version: Version) -> Purge {
-        let path = version.repository.at_node(&version.files()[0].path);
+        let path = self.path_for(version.repository, &version.files()[0].path);
         let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
         let uri = parts.uri.clone();
         let request = self.proxy_request(parts).expect("a route");
@@ -290,8 +324,13 @@ impl Node {
         self.export_as(request).await
     }
 
+    /// `export --kept`.
+    pub(crate) async fn back_up(&self, since: BTreeSet<EarlierFile>) -> CommandResult<Bundle> {
+        self.export_as(ExportRequest { kept: true, since, ..ExportRequest::default() }).await
+    }
+
     async fn export_kept(&self) -> Outcome {
-        match self.export_as(ExportRequest { kept: true, ..ExportRequest::default() }).await {
+        match self.back_up(BTreeSet::new()).await {
             Ok(bundle) => {
                 let entry = |version: &Version| (*version, bundle.has_all_files(*version));
                 Outcome::Exported(bundle.versions.iter().map(entry).collect())
@@ -301,7 +340,7 @@ impl Node {
     }
 
     pub(crate) async fn export_as(&self, request: ExportRequest) -> CommandResult<Bundle> {
-        let bundle = self.artifacts.export(&self.proxy, &operator(), request).await?.bundle;
+        let bundle = self.artifacts.export(&self.proxy, &OPERATOR, request).await?.bundle;
         let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
         let versions =
             bundle.records().iter().filter_map(|record| Version::named(&record.name())).collect();
@@ -313,8 +352,16 @@ impl Node {
     }
 }
 
-fn operator() -> BundleOperator {
-    BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() }
+fn import_request(time: Option<HoldTime>) -> ImportRequest<'static> {
+    ImportRequest {
+        operator: &OPERATOR,
+        requester: &REQUESTER,
+        mode: ImportMode::Artifacts,
+        keep: time.map(keep_time),
+        skips_missing: false,
+        purpose: ImportPurpose::Publish,
+        is_dry_run: false,
+    }
 }
 
 fn chunks(bundle: &Bytes) -> impl Stream<Item = Bytes> + use<> {
@@ -358,21 +405,19 @@ impl Transport for Node {
             let kind = question
                 .as_ref()
                 .and_then(|text| text.to_str().ok()?.strip_prefix(MIRROR_QUERY_PREFIX));
-            let response = match (
-                kind.and_then(straightway_mirrors::find_preset),
-                self.proxy_request(parts),
-            ) {
-                (Some(kind), _) => {
-                    let mut response = status(StatusCode::NO_CONTENT);
-                    response
-                        .headers_mut()
-                        .insert(MIRROR_PATH_HEADER, HeaderValue::from_static(kind.about().path));
-                    response
-                }
-                (None, Some(request)) if question.is_some() => self.check(&request).await,
-                (None, Some(request)) => self.get(&request).await,
-                (None, None) => status(StatusCode::NOT_FOUND),
-            };
+            let response =
+                match (kind.and_then(|kind| self.mirror_path(kind)), self.proxy_request(parts)) {
+                    (Some(mirror_path), _) => {
+                        let mut response = status(StatusCode::NO_CONTENT);
+                        response
+                            .headers_mut()
+                            .insert(MIRROR_PATH_HEADER, mirror_path.parse().expect("a path"));
+                        response
+                    }
+                    (None, Some(request)) if question.is_some() => self.check(&request).await,
+                    (None, Some(request)) => self.get(&request).await,
+                    (None, None) => status(StatusCode::NOT_FOUND),
+                };
             let path = path.to_owned();
             let broken = move |error| WarmError::IncompleteResponse {
                 path: path.clone(),

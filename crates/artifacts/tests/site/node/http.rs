@@ -23,14 +23,29 @@ use straightway_proxy::{
 };
 use tokio::net::TcpListener;
 
+use super::routes::NODE_HOST;
 use super::start::{MemberSettings, Node};
-
-/// The host by which clients know every member.
-pub(super) const NODE_HOST: &str = "node.test";
+use crate::world::catalog::Repository;
 
 pub(super) type Body = BoxStream<'static, Result<Bytes, ProxyError>>;
 
 impl Node {
+    /// The path of the route that mirrors this kind.
+    pub(super) fn mirror_path(&self, kind: &str) -> Option<String> {
+        let routes = self.proxy.routes.load();
+        let preset = straightway_mirrors::find_preset(kind)?;
+        let route = routes.iter().find(|route| route.preset() == Some(preset))?;
+        Some(route.settings.path.clone())
+    }
+
+    /// As [`Repository::at_node`], for a route that may have moved.
+    pub(super) fn path_for(&self, repository: Repository, path: &str) -> String {
+        match self.mirror_path(repository.kind()).filter(|_| repository != Repository::Image) {
+            Some(prefix) => format!("{}{path}", prefix.trim_end_matches('/')),
+            None => repository.at_node(path),
+        }
+    }
+
     /// `None`: no route takes the request.
     pub(super) fn proxy_request(&self, mut parts: Parts) -> Option<Arc<ProxyRequest>> {
         let is_member = parts.headers.remove(MEMBER_AUTH_HEADER).is_some();

@@ -8,7 +8,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
-use super::start::{MemberSettings, MirrorSettings, Node, NodeSettings, StartError};
+use super::routes::MirrorSettings;
+use super::start::{MemberSettings, Node, NodeSettings, StartError};
 use crate::world::time::{Process, Task, Timeline};
 use crate::world::wall_clock::WallClock;
 
@@ -22,7 +23,7 @@ pub(crate) struct Machine {
     /// `None`: it is in no cluster.
     pub(crate) cluster: Option<MemberSettings>,
     pub(crate) is_cut_off: bool,
-    pub(crate) has_second_disk: bool,
+    disks: usize,
     size: u64,
     /// Bound but not listening, so that the port is this machine's and refuses connections while the node is down.
     port: TcpSocket,
@@ -34,17 +35,18 @@ impl Machine {
     pub(crate) fn new(number: usize, size: u64) -> Self {
         // A flush costs nothing there.
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-        let machine = Self {
+        let mut machine = Self {
             number,
             clock: WallClock::of_machine(number),
             cluster: None,
             is_cut_off: false,
-            has_second_disk: false,
+            disks: 0,
             size,
             port: bind((Ipv4Addr::LOCALHOST, 0).into()),
             running: None,
             folder: folder.expect("a folder"),
         };
+        machine.add_disk();
         machine.empty_data_dir();
         machine
     }
@@ -53,8 +55,43 @@ impl Machine {
         self.port.local_addr().expect("an address")
     }
 
+    /// The file on its first disk.
     pub(crate) fn cache_file(&self) -> PathBuf {
-        self.folder.path().join("cache")
+        self.cache_files().remove(0)
+    }
+
+    pub(crate) fn cache_files(&self) -> Vec<PathBuf> {
+        (0..self.disks).map(|disk| self.mount_point(disk).join("cache")).collect()
+    }
+
+    pub(crate) fn disks(&self) -> usize {
+        self.disks
+    }
+
+    pub(crate) fn add_disk(&mut self) {
+        fs::create_dir(self.mount_point(self.disks)).expect("a folder");
+        self.disks += 1;
+    }
+
+    /// Leaves an empty mount point.
+    pub(crate) fn unmount(&self, disk: usize) {
+        for folder in self.folders_on(disk) {
+            fs::rename(&folder, folder.with_extension("away")).expect("a folder");
+            fs::create_dir(folder).expect("a folder");
+        }
+    }
+
+    /// Covers whatever was written below the mount point.
+    pub(crate) fn mount(&self, disk: usize) {
+        for folder in self.folders_on(disk) {
+            fs::remove_dir_all(&folder).expect("a folder");
+            fs::rename(folder.with_extension("away"), folder).expect("a folder");
+        }
+    }
+
+    /// Deletes the record of its disks from the data directory.
+    pub(crate) fn forget_disks(&self) {
+        drop(fs::remove_file(self.data_dir().join("disks")));
     }
 
     pub(crate) fn empty_data_dir(&self) {
@@ -94,6 +131,7 @@ impl Machine {
         let settings = NodeSettings {
             caches: self.cache_files(),
             data_dir: self.data_dir(),
+            state_dir: self.folder.path().join("state"),
             size: self.size,
             clock: self.clock,
             mirrors,
@@ -121,7 +159,8 @@ impl Machine {
         let Some(node) = self.end_process() else { return };
         timeline.rest();
         let data_files = fs::read_dir(self.data_dir()).expect("a folder").flatten();
-        let paths = data_files.map(|file| file.path()).chain(self.cache_files());
+        let mounted = self.cache_files().into_iter().filter(|path| path.exists());
+        let paths = data_files.map(|file| file.path()).chain(mounted);
         let files: Vec<_> = paths.map(|path| (fs::read(&path).expect("a file"), path)).collect();
         close(&node);
         self.empty_data_dir();
@@ -139,9 +178,14 @@ impl Machine {
         Some(node)
     }
 
-    fn cache_files(&self) -> Vec<PathBuf> {
-        let second = self.has_second_disk.then(|| self.folder.path().join("second-cache"));
-        [self.cache_file()].into_iter().chain(second).collect()
+    fn mount_point(&self, disk: usize) -> PathBuf {
+        self.folder.path().join(format!("disk{disk}"))
+    }
+
+    /// An only disk has the data directory too, as by default. The manual puts it apart from several disks.
+    fn folders_on(&self, disk: usize) -> Vec<PathBuf> {
+        let data_dir = (self.disks == 1).then(|| self.data_dir());
+        [self.mount_point(disk)].into_iter().chain(data_dir).collect()
     }
 
     fn data_dir(&self) -> PathBuf {
@@ -161,6 +205,11 @@ impl Drop for Machine {
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) {
     drop(fs::remove_file(path));
     fs::write(path, bytes).expect("room for a cache file");
+}
+
+/// Edits the cache file of a node that is down.
+pub(crate) fn change_file(path: &Path, change: impl FnOnce(Vec<u8>) -> Vec<u8>) {
+    replace_file(path, &change(fs::read(path).expect("a cache file")));
 }
 
 /// Ends the threads of the node's cache.

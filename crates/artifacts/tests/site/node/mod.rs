@@ -3,5 +3,6 @@ pub(crate) mod commands;
 mod history;
 mod http;
 pub(crate) mod machine;
+pub(crate) mod routes;
 pub(crate) mod start;
 pub(crate) mod views;

@@ -4,22 +4,20 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use straightway_artifacts::cluster::ClusterLink;
 use straightway_artifacts::{
-    Artifacts, KeepStorage, LocalMember, MemberFolder, SiteLedger, disk_policy,
+    Artifacts, KeepStorage, LocalMember, MemberFolder, SiteLedger, TagChanges, disk_policy,
 };
 use straightway_cache::{Disks, IoMode, RawDiskCache};
 use straightway_cluster::node::weighted_rank;
-use straightway_proxy::route::RouteSettings;
 use straightway_proxy::{MissedPurgeCause, OriginClient, Proxy, ResponseStore, Routes, tls_config};
 
+use super::routes::MirrorSettings;
 use crate::cluster::link::{Network, SimulatedLink};
 use crate::cluster::log::Log;
-use crate::world::service::NPM_PATH;
 use crate::world::wall_clock::WallClock;
 
-/// How long a mirror uses a name without asking the service.
-pub(crate) const NAME_LIFETIME: Duration = Duration::from_secs(4);
 /// The length of slices. With the usual 8 MiB, a striped file would take a hundred times as long to test.
 const SLICE_BYTES: u64 = 256 << 10;
 /// As in the program.
@@ -33,16 +31,11 @@ pub(crate) type StartError = Box<dyn Error + Send + Sync>;
 pub(super) struct NodeSettings {
     pub(super) caches: Vec<PathBuf>,
     pub(super) data_dir: PathBuf,
+    pub(super) state_dir: PathBuf,
     pub(super) size: u64,
     pub(super) clock: WallClock,
     pub(super) mirrors: MirrorSettings,
     pub(super) cluster: Option<MemberSettings>,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) struct MirrorSettings {
-    pub(crate) service_url: String,
-    pub(crate) is_offline: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -58,6 +51,8 @@ pub(crate) struct Node {
     pub(super) proxy: Arc<Proxy>,
     pub(super) disks: Disks,
     pub(super) link: Option<Arc<dyn ClusterLink>>,
+    /// The tags that the last command has printed.
+    pub(crate) printed_tags: Mutex<TagChanges>,
 }
 
 impl Node {
@@ -69,6 +64,7 @@ impl Node {
             .as_ref()
             .map(|_| MemberFolder { path: settings.data_dir.clone(), is_cache_given_up: false });
         let ledger = SiteLedger::open(storage.clone(), folder.as_ref()).await?;
+        ledger.read_notes(vec![settings.data_dir.clone(), settings.state_dir.clone()]).await;
         member.set_ledger(&ledger);
         let link = match &settings.cluster {
             Some(cluster) => Some(join(&settings, cluster.clone(), &storage, &member).await?),
@@ -79,7 +75,13 @@ impl Node {
         let clients = vec![OriginClient::new(TLS.clone())];
         let proxy =
             Proxy::new(Routes::default(), storage.responses, clients, artifacts.membership());
-        let node = Self { artifacts, proxy: Arc::new(proxy), disks: storage.disks, link };
+        let node = Self {
+            artifacts,
+            proxy: Arc::new(proxy),
+            disks: storage.disks,
+            link,
+            printed_tags: Mutex::default(),
+        };
         node.artifacts.set_proxy(&node.proxy);
         node.set_mirrors(&settings.mirrors);
         tokio::spawn(node.artifacts.clone().maintain());
@@ -106,18 +108,7 @@ impl Node {
 
     /// As `straightway reload`.
     pub(crate) fn set_mirrors(&self, mirrors: &MirrorSettings) {
-        let routes = ["huggingface", "docker", "npm"].map(|kind| {
-            let preset = straightway_mirrors::find_preset(kind).expect("a preset");
-            let path = if kind == "npm" { NPM_PATH } else { "" };
-            let origin = format!("{}{path}", mirrors.service_url);
-            let origins = vec![origin.parse().expect("an origin")];
-            let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
-            route.offline = mirrors.is_offline;
-            route.policy.default_lifetime = Some(NAME_LIFETIME);
-            route.policy.not_found_lifetime = None;
-            route
-        });
-        self.proxy.set_routes(routes.into(), &TLS);
+        self.proxy.set_routes(mirrors.routes(), &TLS);
     }
 }
 
@@ -135,7 +126,8 @@ async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError
     let builders: Vec<_> = builders.collect();
     let mut policy = disk_policy();
     policy.is_stopgap = ResponseStore::is_withdrawal;
-    policy.has_other_record = settings.cluster.is_some();
+    policy.has_other_record = settings.cluster.is_some() && settings.caches.len() == 1;
+    policy.expects_keeps = true;
     let file = |name| settings.data_dir.join(name);
     let (disks, _) = Disks::open_with(builders, file("disks"), weighted_rank, policy).await?;
     disks.set_memory(Some(0));

@@ -7,20 +7,22 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
 use http::Request;
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, HOST};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, HOST, LINK};
 use http::request::Parts;
+use straightway_mirrors::HubRepository;
 use straightway_proxy::PublicUrl;
 use straightway_proxy::key::ResponseKey;
 
-use super::http::NODE_HOST;
+use super::routes::NODE_HOST;
 use super::start::Node;
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Tag, Version};
 
 /// A row of `ls`, which `stat` shows too.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ListedVersion {
     pub(crate) is_kept: bool,
     pub(crate) is_complete: bool,
+    pub(crate) has_default_tag: bool,
 }
 
 /// The reasons of a node's health that are about keeps.
@@ -30,6 +32,8 @@ pub(crate) struct KeepHealth {
     pub(crate) losses: BTreeSet<Version>,
     /// The versions that lack replicas, with whether that is for lack of room.
     pub(crate) shortages: BTreeMap<Version, bool>,
+    /// Whether the start has found another ledger than it expected.
+    pub(crate) misses_ledger: bool,
 }
 
 impl Node {
@@ -50,17 +54,39 @@ impl Node {
         path: &str,
         login: Option<&str>,
     ) -> Result<Vec<Bytes>, u16> {
-        let parts = client_request(repository, path, login);
-        let response = self.get_as_client(parts).await.expect("a route");
+        let parts = self.client_request(repository, path, login);
+        let response = self.get_as_client(parts).await.ok_or(404_u16)?;
         if response.status() != 200 {
             return Err(response.status().as_u16());
         }
         response.into_body().try_collect().await.map_err(|_| 0)
     }
 
+    /// Whether a client gets the list of a model's files to its last page.
+    pub(crate) async fn lists_files(&self, version: Version, login: Option<&str>) -> bool {
+        let repository = version.repository;
+        let path = HubRepository::from_name(repository.path()).list_path(version.revision());
+        let mut next_path = Some(format!("/{path}"));
+        let mut entries = 0;
+        while let Some(path) = next_path {
+            let response = self.get_as_client(self.client_request(repository, &path, login)).await;
+            let Some(response) = response.filter(|response| response.status() == 200) else {
+                return false;
+            };
+            let link = response.headers().get(LINK).and_then(|link| link.to_str().ok());
+            next_path =
+                link.and_then(|link| Some(link[link.find("/api/")?..link.find('>')?].to_owned()));
+            let pieces: Vec<Bytes> = response.into_body().try_collect().await.unwrap_or_default();
+            let page = serde_json::from_slice::<Vec<serde_json::Value>>(&pieces.concat());
+            entries += page.map_or(0, |page| page.len());
+        }
+        entries == version.files().len()
+    }
+
     /// The very buffer in which a client that accepts gzip gets the document of the package.
     pub(crate) async fn compressed_page(&self, public_url: Option<&str>) -> Bytes {
-        let mut parts = client_request(Repository::Package, &Repository::Package.tag_path(), None);
+        let mut parts =
+            self.client_request(Repository::Package, &Repository::Package.tag_path(), None);
         parts.headers.insert(ACCEPT_ENCODING, "gzip".parse().expect("a value"));
         if let Some(url) = public_url {
             parts.extensions.insert(Arc::new(url.parse::<PublicUrl>().expect("a URL")));
@@ -77,7 +103,7 @@ impl Node {
         path: &str,
         login: Option<&str>,
     ) -> bool {
-        self.proxy.find_hot(&client_request(repository, path, login), false).is_some()
+        self.proxy.find_hot(&self.client_request(repository, path, login), false).is_some()
     }
 
     /// The answer of `ls` for a repository.
@@ -92,7 +118,10 @@ impl Node {
             let is_this =
                 |version: &Version| artifact.revision.as_deref() == Some(version.revision());
             let is_kept = kept.until_ms(artifact).is_some();
-            let row = ListedVersion { is_kept, is_complete: artifact.is_complete() };
+            let mut tags = artifact.pointers.iter().chain(&artifact.fallback_for);
+            let has_default_tag = tags.any(|tag| tag == repository.tag_name(Tag::Default));
+            let row =
+                ListedVersion { is_kept, is_complete: artifact.is_complete(), has_default_tag };
             Some((repository.versions().find(is_this)?, row))
         });
         Ok(rows.collect())
@@ -110,7 +139,8 @@ impl Node {
 
     /// What an offline S3 listing learns about a file. `None` fails the listing.
     pub(crate) async fn can_serve(&self, repository: Repository, path: &str) -> Option<bool> {
-        let request = self.proxy_request(client_request(repository, path, None)).expect("a route");
+        let request =
+            self.proxy_request(self.client_request(repository, path, None)).expect("a route");
         self.proxy.can_serve(&request).await
     }
 
@@ -118,6 +148,7 @@ impl Node {
         let keeps = &self.artifacts.keeps;
         let shortages = keeps.shortages().into_iter();
         KeepHealth {
+            misses_ledger: self.artifacts.unexpected_ledger().is_some(),
             losses: keeps.losses().iter().filter_map(|loss| Version::named(&loss.name)).collect(),
             shortages: shortages
                 .filter_map(|(name, shortage)| Some((Version::named(&name)?, shortage.lacks_room)))
@@ -204,16 +235,18 @@ impl Node {
     /// Has clients store other objects, until twice the cache's size has passed through.
     pub(crate) async fn flood(&self) {
         let body = Bytes::from(vec![0; 200_000]);
-        for number in 0..2 * self.disks.info().capacity / body.len() as u64 {
-            drop(self.disks.first().store(&format!("other-{number}"), body.clone()).await);
+        let caches: Vec<_> = self.disks.active_caches().cloned().collect();
+        let count = 2 * self.disks.info().capacity / body.len() as u64;
+        for (number, cache) in (0..count).zip(caches.iter().cycle()) {
+            drop(cache.store(&format!("other-{number}"), body.clone()).await);
         }
     }
-}
 
-fn client_request(repository: Repository, path: &str, login: Option<&str>) -> Parts {
-    let mut request = Request::get(repository.at_node(path)).header(HOST, NODE_HOST);
-    if let Some(login) = login {
-        request = request.header(AUTHORIZATION, login);
+    fn client_request(&self, repository: Repository, path: &str, login: Option<&str>) -> Parts {
+        let mut request = Request::get(self.path_for(repository, path)).header(HOST, NODE_HOST);
+        if let Some(login) = login {
+            request = request.header(AUTHORIZATION, login);
+        }
+        request.body(()).expect("a request").into_parts().0
     }
-    request.body(()).expect("a request").into_parts().0
 }

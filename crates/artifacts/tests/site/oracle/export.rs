@@ -1,8 +1,9 @@
 //! Compares the bundle of an `export --kept` with the models, without I/O.
 use super::judge::{Invariant, Violation};
 use super::model::{EndedCommand, Held, Model};
+use super::observe::{ClientView, Observation};
 use crate::node::commands::Outcome;
-use crate::world::catalog::Repository;
+use crate::world::catalog::{Repository, Tag};
 
 /// `before` and `after` differ if another command has overlapped the export. Each version may then be taken as in either.
 pub(crate) fn judge_export(
@@ -22,6 +23,38 @@ pub(crate) fn judge_export(
         };
         if !is_allowed {
             return Err(Invariant::ExportTakesKept.broken(format_args!("{version:?} {fault}")));
+        }
+    }
+    Ok(())
+}
+
+/// `restored` is the view of a new node that has imported the site's backup, and `seen` a later one of the site.
+pub(crate) fn judge_backup(
+    model: &Model,
+    seen: &Observation,
+    restored: &ClientView,
+) -> Result<(), Violation> {
+    for (&version, downloads) in &restored.downloads {
+        if !model.is_kept(version, seen.ended_ms) {
+            continue;
+        }
+        Invariant::BackupServesKept.demand(
+            restored.installs(version),
+            format_args!("no client of the restored node gets {version:?}: {downloads:?}"),
+        )?;
+        let repository = version.repository;
+        for tag in [Tag::Default, Tag::Stable] {
+            let is_set = model.tagged(repository, tag) == Some(version)
+                && seen.present().all(|(_, view)| view.tagged(repository, tag) == Some(version));
+            let found = restored.tagged(repository, tag);
+            // A connected site may also have kept another version under that tag.
+            let may_differ = !seen.has_local_tags(repository);
+            Invariant::BackupServesKept.demand(
+                !is_set || found == Some(version) || may_differ && found.is_some(),
+                format_args!(
+                    "at the restored node, the tag {tag:?} of {version:?} leads to {found:?}"
+                ),
+            )?;
         }
     }
     Ok(())

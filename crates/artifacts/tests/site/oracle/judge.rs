@@ -3,7 +3,7 @@ use std::fmt;
 
 use super::model::{Held, Model, Removed};
 use super::observe::{Download, Observation};
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Tag, Version};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Invariant {
@@ -27,6 +27,12 @@ pub(crate) enum Invariant {
     HistoryTellsAll,
     /// `export --kept` fails, or takes each version that is kept while it runs, with all its files, and none that is not kept.
     ExportTakesKept,
+    /// While health names nothing, a client gets every kept version and tag, whatever has become of the settings and the disks.
+    HealthTellsAll,
+    /// A new node that imports a backup serves all versions and tags that the site has kept.
+    BackupServesKept,
+    /// A command prints each tag of a kept version that it moves or removes, and its dry run prints the same.
+    TagsArePrinted,
 }
 
 #[derive(Debug, Clone)]
@@ -42,12 +48,15 @@ impl Invariant {
             Self::Sound
             | Self::RemovedStaysGone
             | Self::OwnNamesStayOwn
-            | Self::ExportTakesKept => false,
+            | Self::ExportTakesKept
+            | Self::BackupServesKept
+            | Self::TagsArePrinted => false,
             Self::KeptIsServed | Self::TagsFollowCommands => !follows_command,
             Self::AllOrNothing
             | Self::ViewsAgree
             | Self::ReplicasConverge
-            | Self::HistoryTellsAll => true,
+            | Self::HistoryTellsAll
+            | Self::HealthTellsAll => true,
         }
     }
 
@@ -55,7 +64,7 @@ impl Invariant {
         Violation { invariant: self, detail: detail.to_string() }
     }
 
-    fn demand(self, holds: bool, detail: fmt::Arguments<'_>) -> Result<(), Violation> {
+    pub(crate) fn demand(self, holds: bool, detail: fmt::Arguments<'_>) -> Result<(), Violation> {
         if holds { Ok(()) } else { Err(self.broken(detail)) }
     }
 }
@@ -94,7 +103,46 @@ pub(crate) fn judge(model: &Model, seen: &Observation, has_healed: bool) -> Resu
             )?,
         }
     }
-    tags(model, seen)
+    tags(model, seen)?;
+    stable_tags(model, seen)?;
+    health_tells_all(model, seen)?;
+    Invariant::ViewsAgree.demand(
+        !seen.operator.health.misses_ledger,
+        format_args!("health misses a ledger, although none is lost"),
+    )
+}
+
+/// For settings that may hide kept versions.
+pub(crate) fn judge_restricted(model: &Model, seen: &Observation) -> Result<(), Violation> {
+    safety(model, seen)?;
+    health_tells_all(model, seen)
+}
+
+fn health_tells_all(model: &Model, seen: &Observation) -> Result<(), Violation> {
+    let losses = &seen.operator.health.losses;
+    let is_kept =
+        |version: &Version| model.held(*version, seen.began_ms, seen.ended_ms) == Held::Yes;
+    for (machine, view) in seen.present() {
+        for version in view.downloads.keys().copied().filter(is_kept) {
+            let row = seen.operator.rows.as_ref().and_then(|rows| rows.get(&version));
+            let row = row.copied().unwrap_or_default();
+            Invariant::HealthTellsAll.demand(
+                view.installs(version) || losses.contains(&version) && !row.is_complete,
+                format_args!("no client of machine {machine} gets {version:?}, but health names {losses:?}, and ls shows {row:?}"),
+            )?;
+            let repository = version.repository;
+            for tag in [Tag::Default, Tag::Stable] {
+                let is_set = seen.has_local_tags(repository)
+                    && model.tagged(repository, tag) == Some(version);
+                let has_tag = is_set || tag == Tag::Default && row.has_default_tag;
+                Invariant::HealthTellsAll.demand(
+                    !has_tag || !losses.is_empty() || view.tagged(repository, tag).is_some(),
+                    format_args!("at machine {machine}, the tag {tag:?} of {version:?} leads nowhere, but health names nothing"),
+                )?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// For two moments between which only replicas have moved.
@@ -161,13 +209,14 @@ fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
 
 fn kept_is_served(model: &Model, seen: &Observation, version: Version) -> Result<(), Violation> {
     let is_named = seen.operator.health.losses.contains(&version);
-    if let Some((machine, view)) = seen.present().find(|(_, view)| !view.serves(version)) {
+    if let Some((machine, view)) = seen.present().find(|(_, view)| !view.installs(version)) {
         let downloads = &view.downloads[&version];
+        let list = if view.serves(version) { " without its list" } else { "" };
         let health = if is_named { "names it" } else { "does not name it" };
         return Invariant::KeptIsServed.demand(
             is_named && !model.has_enough_replicas(version, &seen.absent),
             format_args!(
-                "machine {machine} answers {downloads:?} for {version:?}, and health {health}"
+                "machine {machine} answers {downloads:?} for {version:?}{list}, and health {health}"
             ),
         );
     }
@@ -179,7 +228,7 @@ fn kept_is_served(model: &Model, seen: &Observation, version: Version) -> Result
 }
 
 fn views_agree(seen: &Observation, version: Version) -> Result<(), Violation> {
-    let is_served = seen.serves(version);
+    let is_served = seen.installs(version);
     let served = if is_served { "is served" } else { "is not served" };
     let rows =
         seen.operator.rows.as_ref().ok_or_else(|| Invariant::ViewsAgree.broken("ls fails"))?;
@@ -191,9 +240,10 @@ fn views_agree(seen: &Observation, version: Version) -> Result<(), Violation> {
         !(is_served && seen.operator.health.losses.contains(&version)),
         format_args!("{version:?} is served, but health names it as lost"),
     )?;
+    // An export needs only the files, because the record is its list.
     match &seen.operator.export {
         Some((exported, outcome)) if *exported == version => Invariant::ViewsAgree.demand(
-            outcome.is_ok() == is_served,
+            outcome.is_ok() == seen.serves(version),
             format_args!("{version:?} {served}, but export gives {outcome:?}"),
         ),
         _ => Ok(()),
@@ -202,15 +252,30 @@ fn views_agree(seen: &Observation, version: Version) -> Result<(), Violation> {
 
 fn tags(model: &Model, seen: &Observation) -> Result<(), Violation> {
     for (repository, tagged) in model.tags.iter().filter(|(_, tagged)| seen.serves(**tagged)) {
-        for (machine, view) in
-            seen.present().filter(|_| seen.is_offline || *repository == Repository::Own)
-        {
+        for (machine, view) in seen.present().filter(|_| seen.has_local_tags(*repository)) {
             let found = view.tags.get(repository);
             let has_risen = *repository == Repository::Package && found > Some(tagged);
             Invariant::TagsFollowCommands.demand(
                 found == Some(tagged) || has_risen,
                 format_args!(
                     "at machine {machine}, the tag leads to {found:?} instead of {tagged:?}"
+                ),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+fn stable_tags(model: &Model, seen: &Observation) -> Result<(), Violation> {
+    for (&repository, &tagged) in &model.stable_tags {
+        let is_due =
+            seen.has_local_tags(repository) && tagged.is_none_or(|version| seen.serves(version));
+        for (machine, view) in seen.present().filter(|_| is_due) {
+            let found = view.tagged(repository, Tag::Stable);
+            Invariant::TagsFollowCommands.demand(
+                found == tagged,
+                format_args!(
+                    "at machine {machine}, the stable tag leads to {found:?} instead of {tagged:?}"
                 ),
             )?;
         }

@@ -4,17 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::scenario::{Command, HoldTime, Target};
-use crate::world::catalog::{Repository, VERSIONS, Version};
+use crate::world::catalog::{Repository, Tag, VERSIONS, Version};
 
 /// How long after its end a hold may still count. A hundredth of its length is allowed, and the node has to notice it.
 const GRACE_MS: u64 = 15_000;
+/// Stands for an unmounted disk among the numbers of damaged machines.
+const UNMOUNTED: usize = 0;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Model {
     holds: BTreeMap<(Version, Owner), HoldEnd>,
     replicas: BTreeMap<Version, Replicas>,
-    /// The version that the last import has given the default tag of each repository.
+    /// The version that the last import or `tag` has given the default tag of each repository.
     pub(super) tags: BTreeMap<Repository, Version>,
+    /// The same for the stable tag. `None`: it was removed by its name.
+    pub(super) stable_tags: BTreeMap<Repository, Option<Version>>,
     /// The versions that were removed or purged, and not stored since.
     pub(super) removed: BTreeMap<Version, Removed>,
     /// The repositories whose files may also be stored under the URLs of a tag, which a purge of a version's own URL leaves.
@@ -46,6 +50,8 @@ enum Owner {
     },
     /// Any update by `export --kept`. Their holds have no end, so they need not be told apart.
     KeptUpdate,
+    StableBundle,
+    StableTag,
 }
 
 /// In milliseconds since the Unix epoch. The node turns a duration into an end at some moment during the command.
@@ -87,6 +93,9 @@ pub(super) enum Held {
 impl Model {
     /// The models that may follow this one. The first has the least effect.
     pub(crate) fn after(&self, ended: &EndedCommand) -> Vec<Self> {
+        if let Command::UpdateStable(repository) = ended.command {
+            return self.after_stable_update(repository, ended);
+        }
         let mut unchanged = self.clone();
         if let Command::Warm(Target::Tag(repository), _) = ended.command {
             unchanged.fetched_by_tag.insert(repository);
@@ -108,7 +117,10 @@ impl Model {
             unchanged.leased_by_client.extend(&stored);
         }
         let effects: Vec<BTreeMap<Version, usize>> = match ended.command {
-            Command::Import(..) | Command::Update(..) | Command::UpdateKept(_)
+            Command::Import(..)
+            | Command::Update(..)
+            | Command::UpdateKept(_)
+            | Command::ImportStable(_)
                 if ended.outcome == Outcome::NoRoom =>
             {
                 vec![BTreeMap::new()]
@@ -145,6 +157,18 @@ impl Model {
         [vec![unchanged], changed].concat()
     }
 
+    /// The stable tag stays where the earlier bundle has put it, or stays removed.
+    fn after_stable_update(&self, repository: Repository, ended: &EndedCommand) -> Vec<Self> {
+        let first = repository.version(0);
+        let mut model = self.clone();
+        let has_moved = self.tagged(repository, Tag::Stable).is_some_and(|tagged| tagged != first);
+        if has_moved || !self.holds.contains_key(&(first, Owner::StableBundle)) {
+            model.stable_tags.remove(&repository);
+        }
+        let command = Command::UpdateKept(repository.version(1));
+        model.after(&EndedCommand { command, ..ended.clone() })
+    }
+
     /// The versions that a command may store. An update must not bring back an earlier version that was removed.
     fn stored_by(&self, command: Command) -> Vec<Version> {
         let Command::UpdateKept(newest) = command else { return command.stores() };
@@ -154,7 +178,7 @@ impl Model {
         earlier.chain([newest]).collect()
     }
 
-    /// Each version stays whole or goes wholly. Those of the tag and of a lock stay.
+    /// Each version stays whole or goes wholly. Those of the tags and of a lock stay.
     fn after_pruning(&self, repository: Repository) -> Vec<Self> {
         // `warm` may have moved the tag to the service's version, and that of a package may have risen.
         let tagged = self.tags.get(&repository).filter(|tagged| match repository {
@@ -168,7 +192,8 @@ impl Model {
                     && matches!(owner, Owner::Typed(Target::Lock(_)))
                     && end.earliest_ms == u64::MAX
             });
-            if !is_locked && tagged != Some(&version) {
+            let is_stable = self.tagged(repository, Tag::Stable) == Some(version);
+            if !is_locked && !is_stable && tagged != Some(&version) {
                 for mut model in models.clone() {
                     model.remove(version);
                     models.push(model);
@@ -196,6 +221,19 @@ impl Model {
                 kept.retain(|version, _| stored.contains(version));
                 model.hold(Owner::KeptUpdate, HoldTime::Forever, ended, &kept);
             }
+            Command::ImportStable(repository) => {
+                model.import(repository.version(0));
+                model.stable_tags.insert(repository, Some(repository.version(0)));
+                model.hold(Owner::StableBundle, HoldTime::Forever, ended, kept);
+            }
+            Command::UpdateStable(_) => unreachable!("it takes effect as any other update"),
+            Command::Repair(version) => model.repair(version, ended),
+            Command::Tag(version, tag) => model.tag(version, tag),
+            Command::RemoveStable(version) => {
+                model.release_stable(version);
+                model.stable_tags.insert(version.repository, None);
+            }
+            Command::ReleaseStable(version) => model.release_stable(version),
             Command::Warm(target, time) => {
                 if let Target::Exact(version) = target {
                     model.release(version);
@@ -219,7 +257,11 @@ impl Model {
                 let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
                 versions.for_each(|version| model.purge(version, Removed::AllFiles));
             }
-            Command::Export(_) | Command::ExportKept | Command::Verify(_) | Command::Prune(_) => {}
+            Command::Export(_)
+            | Command::ExportKept
+            | Command::Verify(_)
+            | Command::Prune(_)
+            | Command::DryRun(_) => {}
         }
         model
     }
@@ -252,6 +294,30 @@ impl Model {
         }
     }
 
+    pub(crate) fn note_unmount(&mut self) {
+        self.note_damage(UNMOUNTED);
+    }
+
+    pub(crate) fn note_mount(&mut self) {
+        for replicas in self.replicas.values_mut() {
+            replicas.damaged.remove(&UNMOUNTED);
+        }
+    }
+
+    /// No step has stored this version.
+    pub(crate) fn note_unknown(&mut self, version: Version) {
+        self.removed.entry(version).or_insert(Removed::FirstFile);
+    }
+
+    /// One of several disks is back in an earlier state. As the manual says, it may still have the versions that were only cached then.
+    pub(crate) fn note_restored_disk(&mut self, earlier: &[Self], now_ms: u64) {
+        self.removed.retain(|version, files| {
+            earlier.iter().all(|model| {
+                model.is_kept(*version, now_ms) || model.removed.get(version) == Some(&*files)
+            })
+        });
+    }
+
     /// The members have changed, so a file may have no more than `max_members` replicas, and on any of them.
     pub(crate) fn note_members(&mut self, max_members: usize) {
         for replicas in self.replicas.values_mut() {
@@ -280,6 +346,18 @@ impl Model {
 
     pub(crate) fn has_own_name(&self) -> bool {
         !self.own_versions.is_empty()
+    }
+
+    /// The version to which a tag must lead offline, if the commands tell.
+    pub(crate) fn tagged(&self, repository: Repository, tag: Tag) -> Option<Version> {
+        match tag {
+            Tag::Default => self.tags.get(&repository).copied(),
+            Tag::Stable => self.stable_tags.get(&repository).copied().flatten(),
+        }
+    }
+
+    pub(crate) fn is_kept(&self, version: Version, now_ms: u64) -> bool {
+        self.held(version, now_ms, now_ms) == Held::Yes
     }
 
     pub(super) fn held(&self, version: Version, from_ms: u64, until_ms: u64) -> Held {
@@ -348,6 +426,45 @@ impl Model {
         }
     }
 
+    /// The tag gets a hold that ends with the version's last one.
+    fn tag(&mut self, version: Version, tag: Tag) {
+        let ends = self.holds.iter().filter(|((held, _), _)| *held == version);
+        let Some(end) = ends.map(|(_, end)| *end).reduce(HoldEnd::later) else { return };
+        let owner = match tag {
+            Tag::Default => {
+                self.tags.insert(version.repository, version);
+                Owner::Typed(Target::Tag(version.repository))
+            }
+            Tag::Stable => {
+                self.stable_tags.insert(version.repository, Some(version));
+                Owner::StableTag
+            }
+        };
+        self.holds.insert((version, owner), end);
+    }
+
+    /// Only the holds that the tag owns may end.
+    fn release_stable(&mut self, version: Version) {
+        self.holds.remove(&(version, Owner::StableTag));
+        for ((held, owner), end) in &mut self.holds {
+            if held.repository == version.repository && *owner == Owner::StableTag {
+                *end = HoldEnd::UNKNOWN;
+            }
+        }
+    }
+
+    /// Only an imported version is sure to be whole afterwards, because a bundle cannot tell who may read a warmed one.
+    fn repair(&mut self, version: Version, ended: &EndedCommand) {
+        let is_imported = self.holds.iter().any(|((held, owner), end)| {
+            *held == version
+                && !matches!(owner, Owner::Typed(_) | Owner::StableTag)
+                && ended.ended_ms < end.earliest_ms
+        });
+        if is_imported && ended.absent.is_empty() && !self.has_enough_replicas(version, &[]) {
+            self.note_mended(version, 1);
+        }
+    }
+
     fn release(&mut self, version: Version) {
         self.holds.retain(|(held, _), _| *held != version);
     }
@@ -373,6 +490,7 @@ impl Model {
             *end = HoldEnd::UNKNOWN;
         }
         self.tags.retain(|_, tagged| *tagged != version);
+        self.stable_tags.retain(|_, tagged| *tagged != Some(version));
         let removed = self.removed.entry(version).or_insert(files);
         *removed = files.max(*removed);
     }
@@ -380,4 +498,11 @@ impl Model {
 
 impl HoldEnd {
     const UNKNOWN: Self = Self { earliest_ms: 0, latest_ms: u64::MAX };
+
+    fn later(self, other: Self) -> Self {
+        Self {
+            earliest_ms: self.earliest_ms.max(other.earliest_ms),
+            latest_ms: self.latest_ms.max(other.latest_ms),
+        }
+    }
 }

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use crate::node::start::Node;
 use crate::node::views::{KeepHealth, ListedVersion};
 use crate::site::{Site, TASK_LIMIT};
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::service::{GUEST_LOGIN, NAMESAKE_BYTES, OPERATOR_LOGIN};
 use crate::world::wall_clock::now_ms;
 
@@ -24,13 +24,24 @@ pub(crate) struct Observation {
     pub(super) own_name_requests: usize,
 }
 
+/// What clients ask for.
+#[derive(Debug, Clone)]
+pub(crate) struct Wanted {
+    pub(crate) versions: BTreeSet<Version>,
+    pub(crate) has_stable_tags: bool,
+}
+
 /// What the clients of one member get.
 #[derive(Debug, Default)]
-pub(super) struct ClientView {
+pub(crate) struct ClientView {
     /// The answer for each file of each version.
     pub(super) downloads: BTreeMap<Version, Vec<Download>>,
     /// The version to which the default tag of each repository leads.
     pub(super) tags: BTreeMap<Repository, Version>,
+    /// The same for the stable tag, if the scenario uses it.
+    stable_tags: BTreeMap<Repository, Version>,
+    /// The packages that their page lists, and the served models that have their lists of files.
+    listed: BTreeSet<Version>,
     /// Whether the striped file is cut off if it is asked for by its branch. Without a name there, it is read from the caches alone.
     pub(super) cuts_striped_file: bool,
     /// Whether the own name leads to the hub's files.
@@ -58,13 +69,13 @@ pub(super) struct OperatorView {
 }
 
 impl Observation {
-    /// Looks at these versions. `turn` chooses the member that the operator asks. `None`: a request does not end.
-    pub(crate) fn of(site: &Site, versions: &BTreeSet<Version>, turn: usize) -> Option<Self> {
+    /// `turn` chooses the member that the operator asks. `None`: a request does not end.
+    pub(crate) fn of(site: &Site, wanted: &Wanted, turn: usize) -> Option<Self> {
         let began_ms = now_ms();
         let running = site.machines.iter().filter(|machine| machine.node().is_some());
         let mut clients: Vec<_> = running
             .map(|machine| {
-                (machine.number, machine.spawn(|node| client_view(node, versions.clone())))
+                (machine.number, machine.spawn(|node| client_view(node, wanted.clone())))
             })
             .collect();
         site.timeline
@@ -74,7 +85,7 @@ impl Observation {
         // After the downloads, because damage counts once it has been read.
         let machine = &site.machines[site.pick_present(turn)];
         let operator =
-            site.finish(machine.spawn(|node| operator_view(node, versions.clone(), turn)))?;
+            site.finish(machine.spawn(|node| operator_view(node, wanted.versions.clone(), turn)))?;
         Some(Self {
             began_ms,
             ended_ms: now_ms(),
@@ -92,9 +103,19 @@ impl Observation {
         views.filter(|(number, _)| !self.absent.contains(number))
     }
 
+    /// Whether only commands move the tags of a repository, and not the service.
+    pub(crate) fn has_local_tags(&self, repository: Repository) -> bool {
+        self.is_offline || repository == Repository::Own
+    }
+
     /// Whether every member of the majority serves all files of a version.
     pub(crate) fn serves(&self, version: Version) -> bool {
         self.present().all(|(_, view)| view.serves(version))
+    }
+
+    /// The same, and also the list or page that leads to them.
+    pub(super) fn installs(&self, version: Version) -> bool {
+        self.present().all(|(_, view)| view.installs(version))
     }
 
     /// Whether `ls` shows a version as kept, and health finds no replica of it missing.
@@ -105,6 +126,17 @@ impl Observation {
 }
 
 impl ClientView {
+    pub(super) fn tagged(&self, repository: Repository, tag: Tag) -> Option<Version> {
+        let tags = if tag == Tag::Default { &self.tags } else { &self.stable_tags };
+        tags.get(&repository).copied()
+    }
+
+    /// Whether a client gets a version without knowing its files beforehand.
+    pub(super) fn installs(&self, version: Version) -> bool {
+        self.serves(version)
+            && (version.repository == Repository::Image || self.listed.contains(&version))
+    }
+
     pub(super) fn serves(&self, version: Version) -> bool {
         let downloads = self.downloads.get(&version);
         downloads.is_some_and(|files| files.iter().all(|download| *download == Download::Whole))
@@ -115,7 +147,8 @@ fn repositories(versions: &BTreeSet<Version>) -> BTreeSet<Repository> {
     versions.iter().map(|version| version.repository).collect()
 }
 
-async fn client_view(node: Arc<Node>, versions: BTreeSet<Version>) -> ClientView {
+pub(crate) async fn client_view(node: Arc<Node>, wanted: Wanted) -> ClientView {
+    let Wanted { versions, has_stable_tags } = wanted;
     let node = &node;
     let login = |repository| (repository == Repository::Gated).then_some(OPERATOR_LOGIN);
     let downloads = versions.iter().map(|version| async move {
@@ -140,13 +173,41 @@ async fn client_view(node: Arc<Node>, versions: BTreeSet<Version>) -> ClientView
     let tagged = |(repository, body): &(Repository, Result<Vec<u8>, u16>)| {
         Some((*repository, repository.tagged_by(body.as_ref().ok()?)?))
     };
+    let mut stable_tags = BTreeMap::new();
+    if has_stable_tags {
+        for repository in repositories(&versions) {
+            let body = node
+                .download(repository, &repository.path_of(Tag::Stable), login(repository))
+                .await;
+            stable_tags.extend(tagged(&(repository, body)));
+        }
+    }
+    let page = tags.iter().find(|(repository, _)| *repository == Repository::Package);
+    let page = page.and_then(|(_, body)| body.as_deref().ok());
+    let mut listed = page.map(listed_in).unwrap_or_default();
+    for (version, files) in &downloads {
+        if version.repository.kind() == "huggingface"
+            && files.iter().all(|download| *download == Download::Whole)
+            && node.lists_files(*version, login(version.repository)).await
+        {
+            listed.insert(*version);
+        }
+    }
     ClientView {
+        stable_tags,
+        listed,
         downloads: downloads.into_iter().collect(),
         tags: tags.iter().filter_map(tagged).collect(),
         cuts_striped_file,
         serves_namesake: tags.iter().any(|(_, body)| body.as_deref() == Ok(NAMESAKE_BYTES)),
         guest_reads: guest_reads.into_iter().flatten().collect(),
     }
+}
+
+fn listed_in(page: &[u8]) -> BTreeSet<Version> {
+    let page: serde_json::Value = serde_json::from_slice(page).unwrap_or_default();
+    let is_listed = |version: &Version| page["versions"][version.revision()].is_object();
+    Repository::Package.versions().filter(is_listed).collect()
 }
 
 async fn download(node: &Node, version: Version, login: Option<&str>) -> Vec<Download> {

@@ -1,4 +1,4 @@
-//! The steps that happen to members and disks.
+//! The steps that happen to members.
 use std::fs;
 use std::time::Duration;
 
@@ -6,10 +6,9 @@ use straightway_artifacts::KeepError;
 use straightway_ledger::LedgerError;
 use tokio::time::Instant;
 
-use super::{Backup, Run};
+use super::{NOTICE_TIME, Run};
 use crate::bundles;
 use crate::node::commands::Outcome;
-use crate::node::machine::replace_file;
 use crate::node::start::StartError;
 use crate::oracle::judge::{Invariant, Violation, stays_served};
 use crate::oracle::model::Model;
@@ -21,10 +20,6 @@ use crate::world::wall_clock::now_ms;
 
 /// Most times that clients download while replicas move.
 const MAX_LOOKS: usize = 6;
-/// Within this time after its start, a member has found a damaged replica and has made it again.
-const MENDING_TIME: Duration = Duration::from_secs(45);
-/// Within this time, a member has noticed that it is cut off or back.
-const NOTICE_TIME: Duration = Duration::from_secs(3);
 
 impl Run {
     pub(super) fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
@@ -209,7 +204,9 @@ impl Run {
         (0..self.site.machines.len()).for_each(|index| self.site.kill(index));
         let mut machines = std::mem::take(&mut self.site.machines);
         let founder = machines.remove(founder);
-        fs::remove_file(founder.cache_file()).expect("a cache file");
+        for path in founder.cache_files() {
+            fs::remove_file(path).expect("a cache file");
+        }
         self.change_models(|model| model.note_damage(founder.number));
         let first_joiner = first_joiner % machines.len();
         machines.rotate_left(first_joiner);
@@ -228,130 +225,8 @@ impl Run {
         self.change_models(|model| model.note_members(max_members));
         self.site.timeline.pass(Duration::from_secs(2));
     }
-
-    /// Kills a node, and starts it with a changed cache file, or with none.
-    pub(super) fn damage(
-        &mut self,
-        index: usize,
-        change: impl FnOnce(Vec<u8>) -> Option<Vec<u8>>,
-    ) -> Result<(), Violation> {
-        self.site.kill(index);
-        let path = self.site.machines[index].cache_file();
-        match change(fs::read(&path).expect("a cache file")) {
-            Some(bytes) => replace_file(&path, &bytes),
-            None => fs::remove_file(path).expect("a cache file"),
-        }
-        let number = self.site.machines[index].number;
-        self.change_models(|model| model.note_damage(number));
-        Ok(self.site.start_machine(index)?)
-    }
-
-    /// The models learn of no damage, because each replica is to be mended before the next one is damaged.
-    pub(super) fn decay(&mut self, version: Version) -> Result<(), Violation> {
-        let can_spare = |model: &Model| model.outlasts_any_damage(version, now_ms());
-        if !self.site.absent().is_empty() || !self.models.iter().all(can_spare) {
-            return Ok(());
-        }
-        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
-        for index in 0..self.site.machines.len() {
-            self.site.kill(index);
-            let machine = &self.site.machines[index];
-            let path = machine.cache_file();
-            replace_file(&path, &flip_body(fs::read(&path).expect("a cache file"), version));
-            machine.forget_checks();
-            self.site.start_machine(index)?;
-            self.site.timeline.run_until(MENDING_TIME, || false);
-        }
-        self.site.service.state().is_down = was_down;
-        Ok(())
-    }
-
-    /// The models learn of no damage, because `verify` is to mend it.
-    pub(super) fn falsify(
-        &mut self,
-        pick: Pick,
-        operator: Pick,
-        version: Version,
-    ) -> Result<(), Violation> {
-        let can_spare = |model: &Model| model.outlasts_any_damage(version, now_ms());
-        if !self.site.absent().is_empty() || !self.models.iter().all(can_spare) {
-            return Ok(());
-        }
-        self.site.damage(self.site.pick_present(pick), version, falsify_body);
-        self.site.timeline.pass(NOTICE_TIME);
-        self.run_command(operator, Command::Verify(version))
-    }
-
-    pub(super) fn add_disk(&mut self) -> Result<(), Violation> {
-        if self.site.log.is_some() {
-            return Ok(());
-        }
-        self.site.kill(0);
-        self.site.machines[0].has_second_disk = true;
-        self.backup = None;
-        Ok(self.site.start_machine(0)?)
-    }
-
-    pub(super) fn back_up(&mut self, pick: Pick) {
-        self.site.timeline.rest();
-        let machine = &self.site.machines[self.site.pick_present(pick)];
-        self.backup = Some(Backup {
-            machine: machine.number,
-            cache_file: fs::read(machine.cache_file()).expect("a cache file"),
-            models: self.models.clone(),
-            is_of_member: machine.cluster.is_some(),
-        });
-    }
-
-    /// A member gets what it has missed from the others, so one that is alone is left as it is.
-    pub(super) fn restore(&mut self) -> Result<(), Violation> {
-        let Some(backup) = self.backup.take() else { return Ok(()) };
-        let is_this = |index: &usize| self.site.machines[*index].number == backup.machine;
-        let Some(index) = self.site.present().into_iter().find(is_this) else { return Ok(()) };
-        if self.site.log.is_none() {
-            self.damage(index, |_| Some(backup.cache_file))?;
-            // A second disk has the newer ledger.
-            if !self.site.machines[index].has_second_disk {
-                self.models = backup.models;
-            }
-        } else if backup.is_of_member && self.site.machines.len() > 1 {
-            self.damage(index, |_| Some(backup.cache_file))?;
-        }
-        Ok(())
-    }
 }
 
 fn is_mirror_conflict(error: &StartError) -> bool {
     matches!(error.downcast_ref(), Some(KeepError::Ledger(LedgerError::MirrorConflict { .. })))
-}
-
-/// Flips a bit in each copy of the last file of a version.
-pub(crate) fn flip_body(cache_file: Vec<u8>, version: Version) -> Vec<u8> {
-    change_body(cache_file, version, &[1])
-}
-
-/// Adds the polynomial of CRC-32C to each such copy, which leaves its checksums as they are.
-pub(crate) fn falsify_body(cache_file: Vec<u8>, version: Version) -> Vec<u8> {
-    change_body(cache_file, version, &[0xf1, 0x76, 0xec, 0x05, 0x01])
-}
-
-fn change_body(mut cache_file: Vec<u8>, version: Version, mask: &[u8]) -> Vec<u8> {
-    let body = &version.files().last().expect("a file").bytes;
-    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[1000..1032]).collect();
-    for place in places {
-        for (byte, bits) in cache_file[place..].iter_mut().zip(mask) {
-            *byte ^= bits;
-        }
-    }
-    cache_file
-}
-
-pub(super) fn flip_metadata(mut cache_file: Vec<u8>, version: Version, choice: usize) -> Vec<u8> {
-    let text =
-        if choice.is_multiple_of(2) { version.name() } else { version.revision().to_owned() };
-    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &text).collect();
-    if let Some(place) = places.get(choice / 2 % places.len().max(1)) {
-        cache_file[*place] ^= 1;
-    }
-    cache_file
 }

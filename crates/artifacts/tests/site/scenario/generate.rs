@@ -1,11 +1,13 @@
 //! Makes a scenario from a seed. It has few repositories, so that its steps meet.
+mod routines;
+
 use std::time::Duration;
 
 use straightway_testing::Random;
 
 use super::{
-    CatchUp, Command, HoldTime, Interruption, MAX_MEMBERS, Pick, Scenario, Setup, Step, Target,
-    Variety,
+    CatchUp, Command, HoldTime, Interruption, MAX_DISKS, MAX_MEMBERS, Pick, Scenario, Setup, Step,
+    Target, Variety,
 };
 use crate::cluster::link::Fate;
 use crate::world::catalog::{Repository, VERSIONS, Version};
@@ -15,6 +17,8 @@ const YEAR_SECONDS: i64 = 365 * 24 * 3600;
 /// Few are large, because a step takes about the square of the size.
 const CLUSTER_SIZES: [usize; 12] = [2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5];
 const PRUNING_STREAM: u64 = 0x5eed << 40;
+/// It changes the low bits of the seed too, on which the first choices depend.
+const ROUTINE_STREAM: u64 = 0xd15c_5eed_7a95_b10c;
 
 struct Generator {
     random: Random,
@@ -35,7 +39,16 @@ pub(crate) fn generate(seed: u64) -> Scenario {
         generator.stored.extend(commands.flat_map(Command::stores));
         scenario.steps.extend(steps);
     }
-    // A separate stream, so that neither part of a scenario changes with the other one.
+    // Separate streams, so that no part of a scenario changes with another one.
+    generator.random = Random::new(seed ^ ROUTINE_STREAM);
+    let is_single = scenario.setup.members == 1;
+    if is_single {
+        scenario.setup.disks = generator.random.one_of(&[1, 1, 2, MAX_DISKS]);
+    }
+    if generator.below(4) < if is_single { 3 } else { 1 } {
+        generator.end_with_routines(&mut scenario);
+        return scenario;
+    }
     generator.random = Random::new(seed ^ PRUNING_STREAM);
     let pruning = generator.pruning();
     if pruning.is_empty() {
@@ -56,6 +69,7 @@ impl Generator {
         let unequal = if members > 1 && seed.is_multiple_of(3) { OneLarge } else { UnequalSizes };
         let setup = Setup {
             members,
+            disks: 1,
             is_offline: random.one_in(2),
             network: random.one_in(4).then_some(seed),
             variety: random.one_of(&[Uniform, Uniform, Uniform, unequal, EqualNames]),

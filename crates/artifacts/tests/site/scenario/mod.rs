@@ -1,15 +1,19 @@
 //! What happens to a site, as a list of steps. Any part of such a list can run too, because a step that does not apply is left out.
 pub(crate) mod generate;
+pub(crate) mod setting;
 pub(crate) mod shrink;
 
 use std::time::Duration;
 
+use self::setting::Setting;
 use crate::cluster::link::Fate;
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::service::{LateAnswer, Quota};
 
 /// The most members of a site.
 pub(crate) const MAX_MEMBERS: usize = 5;
+/// The most disks of a machine.
+pub(crate) const MAX_DISKS: usize = 3;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Scenario {
@@ -21,6 +25,8 @@ pub(crate) struct Scenario {
 pub(crate) struct Setup {
     /// 1: a single node, which founds a cluster when another one joins.
     pub(crate) members: usize,
+    /// The number of disks of the first machine. The others have one.
+    pub(crate) disks: usize,
     pub(crate) is_offline: bool,
     /// The seed that delays messages. `None`: all arrive at once.
     pub(crate) network: Option<u64>,
@@ -35,9 +41,11 @@ pub(crate) enum Variety {
     /// Only the first machine can keep the large file.
     OneLarge,
     EqualNames,
+    /// Each cache has the room to put the copies of the ledger farther apart than the longest [`Stretch`].
+    Roomy,
 }
 
-/// A member by its place among those that a step can apply to, counted round and round.
+/// A member by its place among those that a step can apply to, counted round and round. It chooses among disks in the same way.
 pub(crate) type Pick = usize;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -51,6 +59,12 @@ pub(crate) enum Step {
     Overtake(Pick, Pick, Version, LateAnswer),
     /// The import of a bundle that has other bytes for a kept version of the package, and is cut off after them.
     RefuseRebuilt(Pick, Version),
+    /// `import --dry-run`, and then the import, which must print the same tags.
+    Rehearse(Pick, Version),
+    /// A new node imports the bundle of an `export --kept`.
+    TryBackup(Pick),
+    /// Gives all routes a setting, or takes it away again. An edit that may hide kept versions is undone once health has named them.
+    Edit(Setting, Activation),
     Wait(Duration),
 
     /// The member stays down if the others are a majority with room for the files, and otherwise starts again at once.
@@ -68,13 +82,20 @@ pub(crate) enum Step {
     /// others join it with theirs, beginning with the second pick.
     Rescue(Pick, Pick),
 
+    /// If that is the only disk of a single node, its data directory goes too, and the operator confirms the loss.
     LoseDisk(Pick),
-    /// A single node gets a second disk. The other steps harm only its first one.
+    /// A single node gets a further disk.
     AddDisk,
-    /// Copies the cache file of a member.
+    /// A single node starts with an empty mount point in place of a disk, may run a command, and starts again with the disk.
+    Unmount(Pick, Option<Command>),
+    /// Copies the cache files of a member.
     BackUp(Pick),
-    /// Puts the last such copy back.
+    /// Puts one file of the last such copy back.
     Restore,
+    /// A single node gets all its files back, by the steps of the manual.
+    RestoreAll,
+    /// Zeroes a part of a disk.
+    Wipe(Pick, Stretch),
     FlipBody(Pick, Version),
     /// Flips a bit in the body of each member in turn, while no client reads it.
     Decay(Version),
@@ -97,6 +118,23 @@ pub(crate) enum Step {
     NewUrl,
     /// A member's clock is wrong by some seconds for two minutes, during which it may run a command.
     WrongClock(Pick, i64, Option<Command>),
+}
+
+/// How the members get new settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Activation {
+    Reload,
+    Restart,
+}
+
+/// Adjacent blocks of a cache file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stretch {
+    pub(crate) bytes: usize,
+    /// The version whose last file it hits. `None`: it hits the ledger.
+    pub(crate) version: Option<Version>,
+    /// Chooses among the places that it could hit, and how much of it lies before that place.
+    pub(crate) choice: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,6 +162,19 @@ pub(crate) enum Command {
     Update(Version, Option<HoldTime>),
     /// `import --keep` of an `export --kept --since`, which also lists all earlier versions. After a later one, it is a rollback.
     UpdateKept(Version),
+    /// `import --keep` of version 0 with both tags.
+    ImportStable(Repository),
+    /// The next update of that site, which moves the default tag to version 1 and lists the stable one again.
+    UpdateStable(Repository),
+    /// `import --keep --dry-run`.
+    DryRun(Version),
+    /// `import --repair`.
+    Repair(Version),
+    Tag(Version, Tag),
+    /// `rm` of the stable tag. Like the next one, it runs only if this version has both tags.
+    RemoveStable(Version),
+    /// `warm --keep 0` of the stable tag.
+    ReleaseStable(Version),
     Warm(Target, HoldTime),
     /// `warm --keep 0`.
     Release(Target),
@@ -188,6 +239,8 @@ impl Command {
             Self::Import(_, Some(_))
                 | Self::Update(_, Some(_))
                 | Self::UpdateKept(_)
+                | Self::ImportStable(_)
+                | Self::UpdateStable(_)
                 | Self::Warm(..)
         )
     }
@@ -198,6 +251,8 @@ impl Command {
             Self::Import(version, _) | Self::Update(version, _) | Self::UpdateKept(version) => {
                 vec![version]
             }
+            Self::ImportStable(repository) => vec![repository.version(0)],
+            Self::UpdateStable(repository) => vec![repository.version(1)],
             Self::Warm(target, _) => target.versions(),
             _ => Vec::new(),
         }
@@ -210,9 +265,10 @@ impl Step {
             Self::Interrupt(_, first, _, Interruption::Run(_, second)) => vec![first, second],
             Self::Run(_, command)
             | Self::Interrupt(_, command, ..)
+            | Self::Unmount(_, Some(command))
             | Self::WrongClock(_, _, Some(command)) => vec![command],
             Self::ExhaustQuota(_, target, _) => vec![Command::Warm(target, HoldTime::Forever)],
-            Self::Overtake(_, _, version, _) => {
+            Self::Overtake(_, _, version, _) | Self::Rehearse(_, version) => {
                 vec![Command::Import(version, Some(HoldTime::Forever))]
             }
             _ => Vec::new(),

@@ -1,7 +1,7 @@
 //! Reduces a failing scenario to the steps that matter.
 use std::time::{Duration, Instant};
 
-use super::{Interruption, Scenario, Step, Variety};
+use super::{Activation, Interruption, Scenario, Step, Variety};
 
 /// The simplest scenario that `fails`, as far as it is found within the limit.
 pub(crate) fn shrink(
@@ -31,6 +31,9 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
     }
     add(&|candidate| candidate.setup.network = None);
     add(&|candidate| candidate.setup.variety = Variety::Uniform);
+    for disks in [1, 2] {
+        add(&|candidate| candidate.setup.disks = candidate.setup.disks.min(disks));
+    }
     for members in [1, 3] {
         add(&|candidate| candidate.setup.members = candidate.setup.members.min(members));
     }
@@ -51,6 +54,10 @@ fn simpler_steps(step: Step) -> Vec<Step> {
         Step::WrongClock(pick, error, Some(command)) => {
             vec![Step::Run(pick, command), Step::WrongClock(pick, error, None)]
         }
+        Step::Unmount(pick, Some(command)) => {
+            vec![Step::Run(pick, command), Step::Unmount(pick, None)]
+        }
+        Step::Edit(setting, Activation::Restart) => vec![Step::Edit(setting, Activation::Reload)],
         Step::Join(Some(_)) => vec![Step::Join(None)],
         _ => Vec::new(),
     }

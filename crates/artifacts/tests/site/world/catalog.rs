@@ -39,6 +39,13 @@ pub(crate) struct Version {
     pub(crate) number: u8,
 }
 
+/// A branch of a model, or a tag of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tag {
+    Default,
+    Stable,
+}
+
 #[derive(Debug)]
 pub(crate) struct File {
     /// Its name in a model.
@@ -109,12 +116,32 @@ impl Repository {
         (0..VERSIONS).map(move |number| self.version(number))
     }
 
+    pub(crate) fn tag_name(self, tag: Tag) -> &'static str {
+        match (tag, self) {
+            (Tag::Stable, _) => "stable",
+            (Tag::Default, Self::Image | Self::Package) => "latest",
+            (Tag::Default, _) => "main",
+        }
+    }
+
+    /// Its name in commands, with a tag.
+    pub(crate) fn name_with(self, tag: Tag) -> String {
+        let separator = if self == Self::Image { ':' } else { '@' };
+        format!("{}{separator}{}", self.name(), self.tag_name(tag))
+    }
+
     /// The path at the service whose body tells where the default tag leads.
     pub(crate) fn tag_path(self) -> String {
+        self.path_of(Tag::Default)
+    }
+
+    /// The same for any tag of a model or an image.
+    pub(crate) fn path_of(self, tag: Tag) -> String {
+        let tag = self.tag_name(tag);
         match self {
-            Self::Image => format!("/v2/{}/manifests/latest", self.path()),
+            Self::Image => format!("/v2/{}/manifests/{tag}", self.path()),
             Self::Package => format!("/{}", self.path()),
-            _ => format!("/{}/resolve/main/config.json", self.path()),
+            _ => format!("/{}/resolve/{tag}/config.json", self.path()),
         }
     }
 

@@ -16,6 +16,8 @@ use super::wall_clock::simulated;
 pub(crate) const OPERATOR_LOGIN: &str = "Bearer operator";
 /// Another login with access to it, which may be revoked.
 pub(crate) const GUEST_LOGIN: &str = "Bearer guest";
+/// The login in a route's `credentials_file`. It has no access to the gated model.
+pub(crate) const ROUTE_LOGIN: &str = "Bearer route";
 /// The files of the hub's model that has the name of the own one.
 pub(crate) const NAMESAKE_BYTES: &[u8] = b"a file of the hub's namesake";
 /// The path of the npm registry. It has its own, because a node tells its mirrors' keys apart by their URLs.
@@ -181,6 +183,7 @@ impl ServiceState {
             let refusal = |status| Some(Reply::status(status).with("x-error-code: GatedRepo"));
             match asked.field("authorization") {
                 None => return refusal(401),
+                Some(ROUTE_LOGIN) => return refusal(403),
                 Some(GUEST_LOGIN) if self.is_guest_revoked => {
                     self.guest_refusals += 1;
                     return refusal(403);

@@ -1,0 +1,104 @@
+//! [`MirrorSettings`]: the routes of a node, as its settings file would give them.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderName, HeaderValue};
+use straightway_proxy::route::{HostHeader, NoProxy, RouteSettings};
+
+use crate::scenario::setting::Setting;
+use crate::world::service::{NPM_PATH, ROUTE_LOGIN};
+
+/// The host by which clients know every member.
+pub(super) const NODE_HOST: &str = "node.test";
+/// How long a mirror uses a name without asking the service.
+pub(crate) const NAME_LIFETIME: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Clone)]
+pub(crate) struct MirrorSettings {
+    pub(crate) service_url: String,
+    pub(crate) is_offline: bool,
+    /// The settings that differ from the usual ones.
+    pub(crate) edits: BTreeSet<Setting>,
+}
+
+impl MirrorSettings {
+    pub(super) fn routes(&self) -> Vec<RouteSettings> {
+        if self.edits.contains(&Setting::NoRoute) {
+            return Vec::new();
+        }
+        ["huggingface", "docker", "npm"].map(|kind| self.route(kind)).into()
+    }
+
+    fn route(&self, kind: &str) -> RouteSettings {
+        let preset = straightway_mirrors::find_preset(kind).expect("a preset");
+        let path = if kind == "npm" { NPM_PATH } else { "" };
+        let mut origins = vec![format!("{}{path}", self.service_url)];
+        if self.edits.contains(&Setting::FurtherOrigin) {
+            origins.push(format!("{}/spare{path}", self.service_url));
+        }
+        let origins = origins.iter().map(|url| url.parse().expect("an origin")).collect();
+        let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
+        route.offline = self.is_offline;
+        route.policy.default_lifetime = Some(NAME_LIFETIME);
+        route.policy.not_found_lifetime = None;
+        for setting in &self.edits {
+            self.edit(&mut route, kind, *setting);
+        }
+        route
+    }
+
+    fn edit(&self, route: &mut RouteSettings, kind: &str, setting: Setting) {
+        let [all, others] =
+            ["*", "other*"].map(|text| vec![route.name_pattern(text).expect("a pattern")]);
+        let field = (HeaderName::from_static("x-site"), HeaderValue::from_static("office"));
+        let mirror = route.mirror.as_mut().expect("a mirror");
+        match setting {
+            Setting::Host => route.host = Some(NODE_HOST.parse().expect("a host")),
+            // Clients of a registry know only one path.
+            Setting::Path if kind != "docker" => route.path.insert_str(0, "/moved"),
+            Setting::NextOrigin => route.next_origin.after_not_found = true,
+            Setting::AllowHosts => {
+                route.allow_hosts.push(self.service_url.parse().expect("a host"))
+            }
+            Setting::Ttl => route.policy.default_lifetime = Some(NAME_LIFETIME / 2),
+            Setting::NotFoundTtl => route.policy.not_found_lifetime = Some(NAME_LIFETIME),
+            Setting::ServeStale => route.policy.stale_if_error = Duration::ZERO,
+            Setting::StaleWhileRevalidate => {
+                route.policy.stale_while_revalidate = NAME_LIFETIME / 2
+            }
+            Setting::HostHeader => {
+                let host = self.service_url.trim_start_matches("http://");
+                route.host_header = HostHeader::Fixed(host.parse().expect("a host"));
+            }
+            Setting::AllowAll => mirror.rules.get_or_insert_default().allow = Some(all),
+            Setting::AllowOthers => mirror.rules.get_or_insert_default().allow = Some(others),
+            Setting::DenyOthers => mirror.rules.get_or_insert_default().deny = others,
+            Setting::DenyAll => mirror.rules.get_or_insert_default().deny = all,
+            Setting::AllowClients => {
+                route.allow_clients = Some(vec!["127.0.0.0/8".parse().expect("a network")])
+            }
+            Setting::CredentialsFile => {
+                route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN))
+            }
+            Setting::Proxy => {
+                route.proxy = Some(Arc::new(self.service_url.parse().expect("a proxy")));
+                route.no_proxy = Some(vec![NoProxy::All]);
+            }
+            Setting::RequestHeaders => route.request_headers.set.push(field),
+            Setting::ResponseHeaders => route.response_headers.set.push(field),
+            Setting::RewriteLocation => route.rewrite_location = false,
+            Setting::MaxObject => route.max_object = Some(1 << 10),
+            Setting::FillConnections => route.fill_connections = Some(1),
+            Setting::FetchAhead => mirror.fetch_ahead = false,
+            Setting::XetFrom if kind == "huggingface" => mirror.xet_from = Some(1 << 20),
+            Setting::Timeouts => {
+                route.connect_timeout *= 2;
+                route.response_timeout /= 2;
+                route.stall_timeout /= 2;
+            }
+            Setting::Offline => route.offline = !self.is_offline,
+            Setting::Path | Setting::XetFrom | Setting::FurtherOrigin | Setting::NoRoute => {}
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! One scenario for each kind of trouble of a single node, because the fixed seeds are too few to have them all.
+use straightway_testing::{rounds, skips_long_test};
+
+use crate::scenario::setting::Setting;
+use crate::scenario::{Activation, Command, HoldTime, Setup, Step, Stretch, Target, Variety};
+use crate::world::catalog::{Repository, Tag, Version};
+use crate::{offline_site, passes};
+
+fn keep(version: Version) -> Command {
+    Command::Import(version, Some(HoldTime::Forever))
+}
+
+fn online_node() -> Setup {
+    Setup { is_offline: false, ..offline_site(1) }
+}
+
+fn with_own_model(setup: Setup, steps: impl IntoIterator<Item = Step>) {
+    let first = Step::Run(0, keep(Repository::Own.version(0)));
+    passes(setup, [first].into_iter().chain(steps).collect());
+}
+
+#[test]
+fn a_login_hides_nothing_and_health_names_what_a_rule_hides() {
+    let settings = [Setting::CredentialsFile, Setting::DenyAll];
+    with_own_model(online_node(), settings.map(|setting| Step::Edit(setting, Activation::Reload)));
+}
+
+#[test]
+fn no_setting_hides_a_kept_version_in_silence() {
+    if skips_long_test() {
+        return;
+    }
+    let kinds = [Repository::Model, Repository::Image, Repository::Package];
+    let warms = kinds.map(|kind| Command::Warm(Target::Tag(kind), HoldTime::Forever));
+    let imports = kinds.map(|kind| keep(kind.version(0)));
+    for setting in Setting::ALL {
+        for (setup, commands) in [(online_node(), warms), (offline_site(1), imports)] {
+            let edits =
+                [Activation::Reload, Activation::Restart].map(|how| Step::Edit(setting, how));
+            with_own_model(
+                setup,
+                commands.map(|command| Step::Run(0, command)).into_iter().chain(edits),
+            );
+        }
+    }
+}
+
+#[test]
+fn an_empty_mount_point_gets_no_keep_and_frees_no_name() {
+    let unmount = Step::Unmount(1, Some(keep(Repository::Own.version(2))));
+    for disks in 1..=rounds(2, 3) {
+        with_own_model(Setup { disks, ..online_node() }, [unmount]);
+    }
+}
+
+#[test]
+fn a_repair_after_a_wiped_stretch_only_replaces_lost_files() {
+    let [earlier, later] = [0, 2].map(|number| Repository::Own.version(number));
+    let steps = [
+        Step::Run(0, keep(later)),
+        Step::Wipe(0, Stretch { bytes: 4 << 20, version: None, choice: 2 }),
+        Step::Run(0, Command::Repair(later)),
+        Step::Run(0, Command::Repair(earlier)),
+        Step::Run(0, Command::Remove(earlier)),
+        Step::Run(0, Command::Repair(earlier)),
+        Step::Rehearse(0, earlier),
+    ];
+    with_own_model(Setup { variety: Variety::Roomy, ..offline_site(1) }, steps);
+}
+
+#[test]
+fn a_version_outlasts_one_of_its_tags_and_a_backup_has_the_others() {
+    for repository in Repository::WITH_KEPT_UPDATES.into_iter().rev().take(rounds(1, usize::MAX)) {
+        let first = repository.version(0);
+        let commands = [
+            Command::ImportStable(repository),
+            Command::ReleaseStable(first),
+            Command::ImportStable(repository),
+            Command::RemoveStable(first),
+            Command::UpdateStable(repository),
+            Command::Tag(first, Tag::Default),
+        ];
+        let steps = commands.map(|command| Step::Run(0, command));
+        passes(offline_site(1), steps.into_iter().chain([Step::TryBackup(0)]).collect());
+    }
+}

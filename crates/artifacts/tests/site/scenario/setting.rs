@@ -1,0 +1,82 @@
+//! [`Setting`]: the keys of a mirror's route that an operator edits. Those of TLS are left out, because the service speaks plain HTTP.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Setting {
+    Host,
+    Path,
+    FurtherOrigin,
+    NextOrigin,
+    AllowHosts,
+    Ttl,
+    NotFoundTtl,
+    ServeStale,
+    StaleWhileRevalidate,
+    HostHeader,
+    AllowAll,
+    AllowOthers,
+    DenyOthers,
+    DenyAll,
+    AllowClients,
+    CredentialsFile,
+    Proxy,
+    RequestHeaders,
+    ResponseHeaders,
+    RewriteLocation,
+    MaxObject,
+    FillConnections,
+    FetchAhead,
+    XetFrom,
+    Timeouts,
+    Offline,
+    NoRoute,
+}
+
+impl Setting {
+    pub(crate) const ALL: [Self; 27] = [
+        Self::Host,
+        Self::Path,
+        Self::FurtherOrigin,
+        Self::NextOrigin,
+        Self::AllowHosts,
+        Self::Ttl,
+        Self::NotFoundTtl,
+        Self::ServeStale,
+        Self::StaleWhileRevalidate,
+        Self::HostHeader,
+        Self::AllowAll,
+        Self::AllowOthers,
+        Self::DenyOthers,
+        Self::DenyAll,
+        Self::AllowClients,
+        Self::CredentialsFile,
+        Self::Proxy,
+        Self::RequestHeaders,
+        Self::ResponseHeaders,
+        Self::RewriteLocation,
+        Self::MaxObject,
+        Self::FillConnections,
+        Self::FetchAhead,
+        Self::XetFrom,
+        Self::Timeouts,
+        Self::Offline,
+        Self::NoRoute,
+    ];
+
+    /// Whether it keeps clients or commands from their work, as the operator has asked.
+    pub(crate) fn restricts(self) -> bool {
+        matches!(
+            self,
+            Self::AllowOthers | Self::DenyAll | Self::MaxObject | Self::Offline | Self::NoRoute
+        )
+    }
+
+    /// Whether the service may take it for a login. Files that were fetched with it are hidden without it.
+    pub(crate) fn is_login(self) -> bool {
+        matches!(self, Self::CredentialsFile | Self::RequestHeaders)
+    }
+
+    /// Whether the ledger may recognize a mirror by it.
+    pub(crate) fn is_address(self) -> bool {
+        matches!(self, Self::Host | Self::Path | Self::HostHeader)
+    }
+}
