@@ -270,7 +270,11 @@ impl Run {
     }
 
     fn wanted(&self) -> Wanted {
-        Wanted { versions: self.versions.clone(), has_stable_tags: self.has_stable_tags }
+        Wanted {
+            versions: self.versions.clone(),
+            has_stable_tags: self.has_stable_tags,
+            has_lists: true,
+        }
     }
 
     fn note_mended(&mut self, seen: &Observation) {

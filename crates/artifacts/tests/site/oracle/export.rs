@@ -1,9 +1,9 @@
 //! Compares the bundle of an `export --kept` with the models, without I/O.
 use super::judge::{Invariant, Violation};
 use super::model::{EndedCommand, Held, Model};
-use super::observe::{ClientView, Observation};
+use super::observe::ClientView;
 use crate::node::commands::Outcome;
-use crate::world::catalog::{Repository, Tag};
+use crate::world::catalog::{Repository, Tag, Version};
 
 /// `before` and `after` differ if another command has overlapped the export. Each version may then be taken as in either.
 pub(crate) fn judge_export(
@@ -28,14 +28,15 @@ pub(crate) fn judge_export(
     Ok(())
 }
 
-/// `restored` is the view of a new node that has imported the site's backup, and `seen` a later one of the site.
+/// `restored` is the view of a new node that has imported the site's backup.
 pub(crate) fn judge_backup(
-    model: &Model,
-    seen: &Observation,
+    models: &[Model],
+    kept_tags: &[(Tag, Version)],
     restored: &ClientView,
+    now_ms: u64,
 ) -> Result<(), Violation> {
     for (&version, downloads) in &restored.downloads {
-        if !model.is_kept(version, seen.ended_ms) {
+        if !models.iter().all(|model| model.is_kept(version, now_ms)) {
             continue;
         }
         Invariant::BackupServesKept.demand(
@@ -44,11 +45,10 @@ pub(crate) fn judge_backup(
         )?;
         let repository = version.repository;
         for tag in [Tag::Default, Tag::Stable] {
-            let is_set = model.tagged(repository, tag) == Some(version)
-                && seen.present().all(|(_, view)| view.tagged(repository, tag) == Some(version));
+            let is_set = models.iter().all(|model| model.tagged(repository, tag) == Some(version));
             let found = restored.tagged(repository, tag);
-            // A connected site may also have kept another version under that tag.
-            let may_differ = !seen.has_local_tags(repository);
+            // The service may have moved the tag to another kept version, and that of a package may have risen.
+            let may_differ = !kept_tags.contains(&(tag, version));
             Invariant::BackupServesKept.demand(
                 !is_set || found == Some(version) || may_differ && found.is_some(),
                 format_args!(

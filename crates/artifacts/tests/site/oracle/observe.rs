@@ -29,6 +29,8 @@ pub(crate) struct Observation {
 pub(crate) struct Wanted {
     pub(crate) versions: BTreeSet<Version>,
     pub(crate) has_stable_tags: bool,
+    /// Whether they ask for the lists of models, or take them for granted.
+    pub(crate) has_lists: bool,
 }
 
 /// What the clients of one member get.
@@ -72,10 +74,13 @@ impl Observation {
     /// `turn` chooses the member that the operator asks. `None`: a request does not end.
     pub(crate) fn of(site: &Site, wanted: &Wanted, turn: usize) -> Option<Self> {
         let began_ms = now_ms();
+        let asked = &site.machines[site.pick_present(turn)];
         let running = site.machines.iter().filter(|machine| machine.node().is_some());
         let mut clients: Vec<_> = running
             .map(|machine| {
-                (machine.number, machine.spawn(|node| client_view(node, wanted.clone())))
+                // Lists are slow, so the members take turns.
+                let wanted = Wanted { has_lists: machine.number == asked.number, ..wanted.clone() };
+                (machine.number, machine.spawn(|node| client_view(node, wanted)))
             })
             .collect();
         site.timeline
@@ -83,9 +88,8 @@ impl Observation {
         let clients = clients.into_iter().map(|(number, task)| Some((number, task.output()?)));
         let clients = clients.collect::<Option<_>>()?;
         // After the downloads, because damage counts once it has been read.
-        let machine = &site.machines[site.pick_present(turn)];
         let operator =
-            site.finish(machine.spawn(|node| operator_view(node, wanted.versions.clone(), turn)))?;
+            site.finish(asked.spawn(|node| operator_view(node, wanted.versions.clone(), turn)))?;
         Some(Self {
             began_ms,
             ended_ms: now_ms(),
@@ -148,7 +152,7 @@ fn repositories(versions: &BTreeSet<Version>) -> BTreeSet<Repository> {
 }
 
 pub(crate) async fn client_view(node: Arc<Node>, wanted: Wanted) -> ClientView {
-    let Wanted { versions, has_stable_tags } = wanted;
+    let Wanted { versions, has_stable_tags, has_lists } = wanted;
     let node = &node;
     let login = |repository| (repository == Repository::Gated).then_some(OPERATOR_LOGIN);
     let downloads = versions.iter().map(|version| async move {
@@ -188,7 +192,7 @@ pub(crate) async fn client_view(node: Arc<Node>, wanted: Wanted) -> ClientView {
     for (version, files) in &downloads {
         if version.repository.kind() == "huggingface"
             && files.iter().all(|download| *download == Download::Whole)
-            && node.lists_files(*version, login(version.repository)).await
+            && (!has_lists || node.lists_files(*version, login(version.repository)).await)
         {
             listed.insert(*version);
         }

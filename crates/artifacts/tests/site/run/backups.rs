@@ -60,7 +60,7 @@ impl Run {
     }
 
     /// The new node is offline, and has the usual settings.
-    pub(super) fn try_backup(&mut self, pick: Pick) -> Result<(), Violation> {
+    pub(super) fn try_backup(&self, pick: Pick) -> Result<(), Violation> {
         let site = &self.site;
         let exporting = site.machines[site.pick_present(pick)]
             .spawn(|node| async move { node.back_up(BTreeSet::new()).await });
@@ -82,6 +82,6 @@ impl Run {
             return Err(Invariant::BackupServesKept
                 .broken(format_args!("the import of the backup gives {outcome:?}")));
         };
-        self.check(true, |model, seen| judge_backup(model, seen, &restored)).map(drop)
+        judge_backup(&self.models, &self.kept_tags, &restored, now_ms())
     }
 }
