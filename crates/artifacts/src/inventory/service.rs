@@ -101,8 +101,10 @@ impl<'a> Inventory<'a> {
             return;
         }
         let absent_keys: Vec<_> = artifact.absent_keys.iter().map(|key| key.key.clone()).collect();
+        // The record is the list that an export needs.
+        let is_recorded_model = artifact.name.kind.is_hub() && !artifact.records.is_empty();
         match self.holdings.fault_of(artifact, &absent_keys) {
-            Some(fault) if fault.may_be_loss() && !absent_keys.is_empty() => {
+            Some(fault) if fault.may_be_loss() && !absent_keys.is_empty() && !is_recorded_model => {
                 artifact.has_lost_lists = true;
             }
             fault => artifact.fault = fault,

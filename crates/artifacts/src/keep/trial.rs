@@ -112,6 +112,9 @@ impl ItemTrial<'_> {
         // A branch or tag may have moved on, so a recorded version is judged by the paths that name it.
         let skips_pointers =
             self.is_recorded && self.files.iter().any(|file| file.role == FileRole::Distinct);
+        let is_later_page = |url: &str| url.contains("cursor=");
+        let lacks_first_page =
+            self.absent_names.iter().any(|key| key.contains("/tree/") && !is_later_page(key));
         let mut route = None;
         for file in choose_files(self.files, &self.absent_names) {
             let (host, url_path) = file.host_and_path();
@@ -126,7 +129,7 @@ impl ItemTrial<'_> {
             let is_absent = self.absent_names.contains(file_name(&file.key));
             let is_needless = if file.role == FileRole::Document {
                 // A record stands in for documents, but a stored first page of a list still links to the next one.
-                self.is_recorded && !url_path.contains("cursor=")
+                self.is_recorded && (lacks_first_page || !is_later_page(url_path))
             } else {
                 path.is_by_branch_or_tag()
                     && self.id.repository().is_some()
@@ -138,7 +141,8 @@ impl ItemTrial<'_> {
             let may_be_proved = match self.request(&path).await? {
                 TrialOutcome::Served => continue,
                 TrialOutcome::MayNeedLogin => !self.is_own,
-                outcome => outcome == TrialOutcome::Elsewhere,
+                TrialOutcome::Elsewhere => true,
+                _ => is_absent && self.has_login_at_branch(file).await?,
             };
             if !may_be_proved || is_absent && !self.has_proof(file).await {
                 return Err(path_fault(url_path).into());
@@ -148,16 +152,54 @@ impl ItemTrial<'_> {
         Ok(route)
     }
 
+    /// The entries of `file` by its commit and by its branches. A mirror also looks at `main` if that is not kept, where only a
+    /// digest tells that the file is the same.
+    fn spellings(&self, file: &File) -> Vec<File> {
+        let name = file_name(&file.key);
+        let at_main = |url: &str| {
+            Some(Text::from(format!("{}/resolve/main/{name}", url.split_once("/resolve/")?.0)))
+        };
+        let main = at_main(&file.key).zip(at_main(&file.url)).map(|(key, url)| File {
+            key,
+            url,
+            ..File::default()
+        });
+        let kept = self
+            .files
+            .iter()
+            .filter(|other| other.bytes == file.bytes && file_name(&other.key) == name);
+        kept.cloned().chain(main.filter(|_| file.blob.is_some())).collect()
+    }
+
+    /// Whether a login has a proof for another spelling of `file`, which stands in for a lost one.
+    async fn has_login_at_branch(&self, file: &File) -> Result<bool, TrialFailure> {
+        for other in self.spellings(file) {
+            if let Some(path) = locate_file(&self.keeps.routes(), &other)
+                && self.request(&path).await? == TrialOutcome::MayNeedLogin
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether some cache has a name entry of `file`, and some cache its body, under any revision.
     async fn has_proof(&self, file: &File) -> bool {
-        let spellings = self.files.iter().filter(|other| {
-            other.bytes == file.bytes && file_name(&other.key) == file_name(&file.key)
-        });
-        let mut stems: Vec<_> = spellings.map(|other| other.key.to_string()).collect();
+        let mut stems: Vec<_> =
+            self.spellings(file).iter().map(|other| other.key.to_string()).collect();
         let name_count = stems.len();
         stems.extend(file.blob.as_ref().map(ToString::to_string));
         let contents = self.keeps.contents(&stems).await;
-        contents.iter().take(name_count).any(StemSummary::is_reachable_by_url)
+        // A branch may have moved on to other bytes.
+        let names_file = |name: &StemSummary| {
+            name.is_reachable_by_url()
+                && file
+                    .blob
+                    .as_ref()
+                    .zip(name.digest.as_ref())
+                    .is_none_or(|(blob, digest)| blob.ends_with(digest))
+        };
+        contents.iter().take(name_count).any(names_file)
             && contents.iter().any(|content| content.part == Completeness::Body)
     }
 

@@ -5,6 +5,7 @@ use straightway_ledger::{File, Text};
 use straightway_proxy::Routes;
 
 use super::census::ItemDamage;
+use crate::fault::KeepFault;
 use crate::keep::messages::KeepLoss;
 use crate::keep::stored::locate_file;
 
@@ -41,7 +42,7 @@ pub(super) fn loss_of(
         name: damage.name.to_string(),
         files,
         bytes,
-        is_unrouted: !damage.unrouted_files.is_empty(),
+        is_unrouted: !damage.unrouted_files.is_empty() || fault == Some(&KeepFault::Unrouted),
         fault: fault.map(ToString::to_string),
     })
 }

@@ -32,6 +32,25 @@ fn all_views_of_a_package_agree_after_any_loss() {
     lose_each_response(Source::PyPi);
 }
 
+#[test]
+fn the_proof_of_a_login_by_its_branch_stands_in_for_a_lost_one() {
+    let (services, mut site) = start();
+    let release = services.publish(Source::Hub, "demo");
+    services.admit_only(&["Bearer secret"]);
+    let mut warm = site.command(&["warm", "--keep", "forever", &release.artifact()]);
+    assert!(warm.env("HF_TOKEN", "secret").status().unwrap().success());
+    site.go_offline();
+    site.restart_with_cache_file(|file| {
+        with_cache(file, async |cache| {
+            let mut keys = cache.sorted_keys("http", None, 100).await.unwrap().into_iter();
+            let proof = keys.find(|key| key.contains(&release.version) && key.contains("#name-"));
+            cache.purge(Purge::Key(proof.unwrap())).await.unwrap();
+        });
+    });
+    assert_eq!(rows(&site, &release.artifact())[0]["complete"], true);
+    assert!(!names_a_keep(&site));
+}
+
 fn lose_each_response(source: Source) {
     let (services, mut site) = start();
     let release = services.publish(source, "demo");
