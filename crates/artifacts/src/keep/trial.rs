@@ -17,6 +17,8 @@ use crate::fault::KeepFault;
 
 /// Maximum number of an item's stored files that are tried. Settings affect the files of a version alike.
 const MAX_SAMPLES: usize = 64;
+/// Maximum number of commits that are searched for a lost proof. A mirror searches more, because it also has the unkept ones.
+const MAX_OTHER_COMMITS: usize = 4;
 /// How often a failing trial is made while commands change the ledger.
 const MAX_ATTEMPTS: usize = 3;
 
@@ -152,23 +154,36 @@ impl ItemTrial<'_> {
         Ok(route)
     }
 
-    /// The entries of `file` by its commit and by its branches. A mirror also looks at `main` if that is not kept, where only a
-    /// digest tells that the file is the same.
+    /// The entries of `file` by its commit and by its branches. A mirror also looks at other revisions, where only a digest tells that
+    /// the file is the same.
     fn spellings(&self, file: &File) -> Vec<File> {
         let name = file_name(&file.key);
-        let at_main = |url: &str| {
-            Some(Text::from(format!("{}/resolve/main/{name}", url.split_once("/resolve/")?.0)))
-        };
-        let main = at_main(&file.key).zip(at_main(&file.url)).map(|(key, url)| File {
-            key,
-            url,
-            ..File::default()
+        let others = self.other_revisions().into_iter().filter_map(|revision| {
+            let respell = |url: &str| {
+                let (repository, _) = url.split_once("/resolve/")?;
+                Some(Text::from(format!("{repository}/resolve/{revision}/{name}")))
+            };
+            Some(File { key: respell(&file.key)?, url: respell(&file.url)?, ..File::default() })
         });
         let kept = self
             .files
             .iter()
             .filter(|other| other.bytes == file.bytes && file_name(&other.key) == name);
-        kept.cloned().chain(main.filter(|_| file.blob.is_some())).collect()
+        kept.cloned().chain(others.filter(|_| file.blob.is_some())).collect()
+    }
+
+    /// Returns `main`, and on a single node the first other commits. A member finds only those in its own cache, so they prove nothing.
+    fn other_revisions(&self) -> Vec<Text> {
+        let mut revisions = vec![Text::from("main")];
+        if let Some(repository) = self.id.repository().filter(|_| self.keeps.cluster().is_none()) {
+            let ledger = self.keeps.ledger.read();
+            let versions = ledger.versions(repository).take(MAX_OTHER_COMMITS);
+            revisions.extend(versions.filter_map(|(id, _)| match id {
+                ItemId::Version(_, commit) if id != self.id => Some(commit.clone()),
+                _ => None,
+            }));
+        }
+        revisions
     }
 
     /// Whether a login has a proof for another spelling of `file`, which stands in for a lost one.

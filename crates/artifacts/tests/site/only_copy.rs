@@ -3,8 +3,10 @@ use straightway_testing::{rounds, skips_long_test};
 
 use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, Command, HoldTime, Setup, Step, Stretch, Target, Variety};
+use crate::site::Site;
 use crate::world::catalog::{Repository, Tag, Version};
-use crate::{offline_site, passes};
+use crate::world::service::OPERATOR_LOGIN;
+use crate::{ONE_TEST, offline_site, passes};
 
 fn keep(version: Version) -> Command {
     Command::Import(version, Some(HoldTime::Forever))
@@ -83,4 +85,24 @@ fn a_version_outlasts_one_of_its_tags_and_a_backup_has_the_others() {
         let steps = commands.map(|command| Step::Run(0, command));
         passes(offline_site(1), steps.into_iter().chain([Step::TryBackup(0)]).collect());
     }
+}
+
+#[test]
+fn a_gated_version_is_complete_by_the_proof_of_another_commit() {
+    let _alone = ONE_TEST.lock();
+    let site = Site::start(online_node()).expect("a node");
+    let [other, version] = [0, 1].map(|number| Repository::Gated.version(number));
+    for kept in [other, version] {
+        site.succeeds(0, Command::Warm(Target::Exact(kept), HoldTime::Forever));
+    }
+    site.service.state().is_down = true;
+    let path = &version.files()[1].path;
+    let is_lost = |key: &String| key.contains(path) || key.contains("/main/weights");
+    site.lose_keys(0, site.keys(0).into_iter().filter(is_lost));
+    let looking = site.machines[0].spawn(|node| async move {
+        let body = node.download(Repository::Gated, path, Some(OPERATOR_LOGIN)).await;
+        let rows = node.list(Repository::Gated).await.expect("a list");
+        (body.is_ok(), rows[&version].is_complete)
+    });
+    assert_eq!(site.finish(looking), Some((true, true)));
 }
