@@ -43,6 +43,8 @@ pub(crate) struct Run {
     /// The versions that a step may have stored.
     versions: BTreeSet<Version>,
     has_stable_tags: bool,
+    /// Whether a step may have taken the list of a model and left its files. Only then do clients ask for lists, which are slow.
+    may_lack_lists: bool,
     /// The [`kept_tags`] after the last step.
     kept_tags: Vec<(Tag, Version)>,
     /// The tags that the last command has printed. `None`: it has failed, or was left out.
@@ -90,6 +92,7 @@ pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
         models: vec![Model::default()],
         versions: BTreeSet::new(),
         has_stable_tags: false,
+        may_lack_lists: false,
         kept_tags: Vec::new(),
         printed_tags: None,
         backup: None,
@@ -120,6 +123,15 @@ impl Run {
         let network = self.site.network.clone();
         network.is_slow.store(self.site.setup.network.is_some(), Ordering::Relaxed);
         let had_own_name = self.has_own_name();
+        self.may_lack_lists |= !matches!(
+            step,
+            Step::Run(..)
+                | Step::Interrupt(..)
+                | Step::Wait(_)
+                | Step::Return(_)
+                | Step::MoveTag(_)
+                | Step::ExhaustQuota(..)
+        );
         self.act(step)?;
         network.is_slow.store(false, Ordering::Relaxed);
         *network.next_fate.lock() = Fate::Delivered;
@@ -273,7 +285,7 @@ impl Run {
         Wanted {
             versions: self.versions.clone(),
             has_stable_tags: self.has_stable_tags,
-            has_lists: true,
+            has_lists: self.may_lack_lists,
         }
     }
 

@@ -29,7 +29,8 @@ pub(crate) struct Model {
     leased: BTreeSet<Version>,
     /// The same for a `warm` that was cut off. The node cannot tell that its client has left.
     leased_by_client: BTreeSet<Version>,
-    /// The versions of which `warm` may have stored only the list. Such a one uses the names that other versions have for its files.
+    /// The versions of which `warm` may have stored only the list, or whose names may be lost with a part of a node's space. Such a one
+    /// uses the names that other versions have for its files.
     begun: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
 }
@@ -296,6 +297,12 @@ impl Model {
 
     pub(crate) fn note_unmount(&mut self) {
         self.note_damage(UNMOUNTED);
+        self.note_partial_loss();
+    }
+
+    /// One of several disks or a stretch of one is lost, which may take the name of a file and leave its body.
+    pub(crate) fn note_partial_loss(&mut self) {
+        self.begun.extend(self.holds.keys().map(|(version, _)| *version));
     }
 
     pub(crate) fn note_mount(&mut self) {

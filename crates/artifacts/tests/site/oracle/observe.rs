@@ -79,7 +79,10 @@ impl Observation {
         let mut clients: Vec<_> = running
             .map(|machine| {
                 // Lists are slow, so the members take turns.
-                let wanted = Wanted { has_lists: machine.number == asked.number, ..wanted.clone() };
+                let wanted = Wanted {
+                    has_lists: wanted.has_lists && machine.number == asked.number,
+                    ..wanted.clone()
+                };
                 (machine.number, machine.spawn(|node| client_view(node, wanted)))
             })
             .collect();

@@ -31,6 +31,9 @@ impl Run {
         change(&self.site.machines[index].cache_files());
         let number = self.site.machines[index].number;
         self.change_models(|model| model.note_damage(number));
+        if self.site.machines[index].disks() > 1 {
+            self.change_models(Model::note_partial_loss);
+        }
         Ok(self.site.start_machine(index)?)
     }
 
@@ -61,6 +64,7 @@ impl Run {
         if self.has_one_disk() && self.site.setup.variety != Variety::Roomy {
             return Ok(());
         }
+        self.change_models(Model::note_partial_loss);
         self.damage_disk(pick, |path| change_file(path, |file| zero(file, stretch)))
     }
 
