@@ -59,13 +59,13 @@ impl MirrorSettings {
             Setting::Path if kind != "docker" => route.path.insert_str(0, "/moved"),
             Setting::NextOrigin => route.next_origin.after_not_found = true,
             Setting::AllowHosts => {
-                route.allow_hosts.push(self.service_url.parse().expect("a host"))
+                route.allow_hosts.push(self.service_url.parse().expect("a host"));
             }
             Setting::Ttl => route.policy.default_lifetime = Some(NAME_LIFETIME / 2),
             Setting::NotFoundTtl => route.policy.not_found_lifetime = Some(NAME_LIFETIME),
             Setting::ServeStale => route.policy.stale_if_error = Duration::ZERO,
             Setting::StaleWhileRevalidate => {
-                route.policy.stale_while_revalidate = NAME_LIFETIME / 2
+                route.policy.stale_while_revalidate = NAME_LIFETIME / 2;
             }
             Setting::HostHeader => {
                 let host = self.service_url.trim_start_matches("http://");
@@ -76,10 +76,10 @@ impl MirrorSettings {
             Setting::DenyOthers => mirror.rules.get_or_insert_default().deny = others,
             Setting::DenyAll => mirror.rules.get_or_insert_default().deny = all,
             Setting::AllowClients => {
-                route.allow_clients = Some(vec!["127.0.0.0/8".parse().expect("a network")])
+                route.allow_clients = Some(vec!["127.0.0.0/8".parse().expect("a network")]);
             }
             Setting::CredentialsFile => {
-                route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN))
+                route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN));
             }
             Setting::Proxy => {
                 route.proxy = Some(Arc::new(self.service_url.parse().expect("a proxy")));

@@ -36,7 +36,7 @@ impl Run {
         if self.site.log.is_none() {
             if self.has_one_disk() {
                 return self.go_back_to(backup.models, |machine| {
-                    replace_file(&machine.cache_file(), file)
+                    replace_file(&machine.cache_file(), file);
                 });
             }
             // Another disk has the newer ledger.

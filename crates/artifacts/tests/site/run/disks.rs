@@ -56,7 +56,7 @@ impl Run {
         choice: usize,
     ) -> Result<(), Violation> {
         self.damage_disk(pick, |path| {
-            change_file(path, |file| flip_metadata(file, version, choice))
+            change_file(path, |file| flip_metadata(file, version, choice));
         })
     }
 

@@ -15,7 +15,8 @@ fn a_repair_gives_a_gated_file_no_new_reader() {
     // The header is in the entry that proves the login's right to the file.
     for (content, is_mended) in [(&large[..64], true), (b"x-repo-commit", false)] {
         site.restart_with_cache(|cache| {
-            for offset in Vec::from_iter(memchr::memmem::find_iter(cache, content)) {
+            let offsets: Vec<_> = memchr::memmem::find_iter(cache, content).collect();
+            for offset in offsets {
                 cache[offset] ^= 1;
             }
         });
