@@ -4,6 +4,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use http::{Extensions, Method};
 use straightway_caching::{Forward, invalidated_uris};
+use straightway_mirrors::ReadOnlyPost;
 
 use crate::cache::fetch::OriginFetch;
 use crate::cache::plan::FetchPlan;
@@ -95,6 +96,11 @@ impl HttpCache {
         request: &ProxyRequest,
         response: &OriginResponse,
     ) -> u64 {
+        // Each `npm ci` posts an audit, and an invalidation would discard all pages that the node has made.
+        let path = request.original.path_and_query.path();
+        if request.route.read_only_post(&request.method, path) == Some(ReadOnlyPost::Plain) {
+            return 0;
+        }
         let uris = invalidated_uris(&request.head(), &(&response.head).into());
         let key_of = |uri: http::Uri| {
             if uri == request.uri { request.key().to_owned() } else { uri.to_string() }
@@ -117,7 +123,7 @@ impl HttpCache {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
         // Remove the mirror's derived entries too, because a deploy reads an index and writes it back, so it must not get an old copy. Skip
-        // `POST`, which on a mirror is only a query, such as `npm audit`.
+        // `POST`, which on a mirror is only a query, such as a batch of Git LFS.
         if request.preset().is_some() && request.method != Method::POST {
             for key in keys.iter().filter(|key| routes.may_have_forms(key)) {
                 self.invalidate_derived(key).await;

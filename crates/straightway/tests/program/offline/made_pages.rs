@@ -75,16 +75,30 @@ fn a_page_is_not_made_again_after_unrelated_writes() {
     publish(&registry, 1..2, 0);
     let site = Site::connected(&route(&registry));
     site.warm("npm:a@1.0.0", KEEP);
-    // This page is never stored, so the registry sees each time that the node reads it.
-    let emptied =
-        Reply::ok(r#"{"versions":{}}"#).with("etag: \"0\"").with("cache-control: no-store");
-    registry.answers("/a", [emptied]);
-    assert!(full_document(&site)["versions"]["1.0.0"].is_object());
+    // The text changes under one `ETag`, so it shows when the page was made.
+    let shown_mark = |mark: u8| {
+        let page = json!({ "name": "a", "mark": mark, "versions": { "2.0.0": {} } });
+        registry.answers(
+            "/a",
+            [Reply::ok(page.to_string())
+                .with("content-type: application/json")
+                .with("etag: \"0\"")],
+        );
+        full_document(&site);
+        wait_until_idle(&site.node);
+        let document = full_document(&site);
+        assert!(document["versions"]["1.0.0"].is_object());
+        document["mark"].clone()
+    };
+    assert_eq!(shown_mark(1), 1);
     registry.answers("/b/-/b-1.0.0.tgz", [Reply::ok("other")]);
     site.client().found("/npm/b/-/b-1.0.0.tgz").unwrap();
-    let before = registry.asked("/a").len();
-    assert!(full_document(&site)["versions"]["1.0.0"].is_object());
-    assert_eq!(registry.asked("/a").len(), before + 1);
+    assert_eq!(shown_mark(2), 1);
+    let audit = "/-/npm/v1/security/advisories/bulk";
+    registry.answers(audit, [Reply::ok("{}")]);
+    let answer = site.node.client().request("POST", &format!("/npm{audit}"), &[], Some(b"{}"));
+    assert_eq!(answer.unwrap().status, 200);
+    assert_eq!(shown_mark(3), 1);
 }
 
 #[test]
