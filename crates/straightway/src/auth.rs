@@ -116,6 +116,17 @@ impl Tokens {
         self.rules.read().private_paths.may_match(path)
     }
 
+    /// Whether a client may be allowed to read some paths below `folder`, but not others.
+    pub(crate) fn has_mixed_rights(&self, folder: &str) -> bool {
+        let rules = self.rules.read();
+        let divides = |paths: &PathPrefixes| {
+            paths.iter().any(|path| path.starts_with(folder)) && !paths.always_match(folder)
+        };
+        let mut token_paths = rules.tokens.iter().filter_map(|token| token.paths.as_ref());
+        divides(&rules.private_paths)
+            || rules.private_paths.may_match(folder) && token_paths.any(divides)
+    }
+
     /// Returns the private paths that differ from one of `paths` only in letter case. For example, if `/Org/` is a private prefix, `/org/a`
     /// gives `/Org/a`.
     pub(crate) fn private_case_variants(&self, paths: &[String]) -> Vec<String> {

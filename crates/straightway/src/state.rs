@@ -172,10 +172,20 @@ impl NodeState {
     }
 
     /// Replaces the routing table. `tls` is the client configuration for connections to the routes' origins.
-    pub(crate) fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
+    pub(crate) fn set_routes(
+        &self,
+        mut routes: Vec<RouteSettings>,
+        tls: &Arc<rustls::ClientConfig>,
+    ) {
         let has_origins = routes.iter().any(|route| !route.origins.is_empty());
         if !has_origins && self.proxy.get().is_none() {
             return;
+        }
+        // A guess passes no check of tokens, so it could fetch what its client may not ask for.
+        for route in &mut routes {
+            if let Some(mirror) = &mut route.mirror {
+                mirror.fetch_ahead &= !self.tokens.has_mixed_rights(&route.path);
+            }
         }
         let proxy = self.proxy.get_or_init(|| {
             let first_client = OriginClient::new(tls.clone());

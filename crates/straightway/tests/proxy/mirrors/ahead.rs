@@ -149,6 +149,32 @@ fn the_route_and_the_quota_limit_what_is_fetched_ahead() {
 }
 
 #[test]
+fn nothing_is_fetched_ahead_where_a_client_may_read_only_a_part_of_the_mirror() {
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "secret").unwrap();
+    let fields = ["authorization: Bearer secret"];
+    for (private, paths, expected) in [
+        ("/npm/p2", "'/other/'", FIRST),
+        ("/", "'/npm/app', '/npm/p0'", FIRST),
+        ("/", "'/npm/', '/npm/p0'", PACKAGES),
+        ("/other/", "'/npm/p0'", PACKAGES),
+    ] {
+        let registry = Origin::answering(reply);
+        let settings = format!(
+            "private = ['{private}']\n[[token]]\nfile = '{}'\naccess = 'write'\npath = [{paths}]\n[[route]]\nmirror = 'npm'\norigin = '{}'",
+            token.path().display(),
+            registry.url()
+        );
+        let mirror = Mirror::start(&settings, &["--size", "128MiB"]);
+        mirror.text("/npm/app", &fields);
+        for number in 0..FIRST {
+            mirror.text(&format!("/npm{}", document(number)), &fields);
+        }
+        assert_eq!(requests(&registry, document), expected, "{private} {paths}");
+    }
+}
+
+#[test]
 fn nothing_is_fetched_ahead_while_too_many_bytes_are_unclaimed() {
     let large = bytes::Bytes::from(vec![0; 2 << 20]);
     let registry = Origin::answering(move |asked| match asked.target.starts_with("/p2") {
