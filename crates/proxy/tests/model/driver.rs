@@ -10,6 +10,7 @@ use tokio::task::{AbortHandle, yield_now};
 
 use crate::clients::{HOST, Node};
 use crate::history::{History, NEVER, PurgeCall, Recorder, State, Tick};
+use crate::installs::install;
 use crate::oracle::may_be_held_back;
 use crate::origin::{ENDLESS, Origin};
 use crate::scenario::{Client, ClusterEvent, Fault, Scope, Step, Store, Then};
@@ -173,6 +174,15 @@ impl Driver {
                 }
                 let number = node.admit(client);
                 let task = tokio::spawn(node.clone().visit(number, client));
+                self.last_client = Some((number, task.abort_handle()));
+            }
+            Step::Install { client, has_lock } => {
+                let node = self.members[client.member].clone();
+                let number = node.admit(client);
+                let task = tokio::spawn(async move {
+                    let result = install(&node, number, client, has_lock).await;
+                    node.end(number, result.map_or_else(State::Failed, |()| State::Complete));
+                });
                 self.last_client = Some((number, task.abort_handle()));
             }
             Step::Leave => {

@@ -17,6 +17,7 @@ mod fills;
 mod found;
 mod gaps;
 mod history;
+mod installs;
 mod kept;
 mod mirror;
 mod oracle;

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -260,7 +260,12 @@ impl Request {
             if stream.read_line(&mut line).await? == 0 {
                 return Ok(None);
             }
-            let Some((name, value)) = line.split_once(':') else { return Ok(Some(request)) };
+            let Some((name, value)) = line.split_once(':') else {
+                let body_len =
+                    request.field("content-length").map_or(0, |len| len.parse().expect("a length"));
+                stream.read_exact(&mut vec![0; body_len]).await?;
+                return Ok(Some(request));
+            };
             request.fields.push((name.to_ascii_lowercase(), value.trim().to_owned()));
         }
     }

@@ -147,6 +147,11 @@ pub(crate) enum Store {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Step {
     Start(Client),
+    /// The client installs a project from a mirror of npm.
+    Install {
+        client: Client,
+        has_lock: bool,
+    },
     /// The client that started last leaves, whatever it has got.
     Leave,
     /// The origin goes on with the responses that it holds.
