@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::{random_bytes, skips_long_test, wait_until};
 
+use crate::origins::public_hub::PublicHub;
 use crate::process::{Client, Node, body_of};
 
 const OBJECTS: u64 = 48;
@@ -399,4 +400,35 @@ fn a_disk_that_returns_brings_back_no_revoked_login() {
     hub.otherwise(|_| Reply::status(503));
     node = site.start("ab", &flags);
     assert_eq!([REVOKED, ADMITTED].map(|login| readable(&node, login, &paths)), [0, 16]);
+}
+
+#[test]
+fn a_revocation_covers_the_capitalization_that_only_an_absent_disk_has() {
+    let site = Site::new();
+    let hub = PublicHub::start();
+    let commit = hub.push("gated", [("a.bin".to_owned(), "secret".into())]);
+    hub.edit("gated", |model| model.readers = Some(vec!["ann", "bob"]));
+    let settings = site.path("node.toml");
+    fs::write(&settings, hub.route("huggingface")).unwrap();
+    let flags = ["--config", settings.to_str().unwrap()];
+    let status = |node: &Node, name: &str, login: &str| {
+        let path = format!("/huggingface/org/{name}/resolve/{commit}/a.bin");
+        node.client().request("GET", &path, &[("authorization", login)], None).unwrap().status
+    };
+    let mut node = site.start("b", &flags);
+    assert_eq!(status(&node, "Gated", "Bearer bob"), 200);
+    let mut warm = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    warm.args(["warm", "huggingface:org/Gated", "--keep", "forever"]).env("HF_TOKEN", "ann");
+    warm.args(["--url", &node.data.to_string(), "--admin-url", &node.admin.to_string()]);
+    assert!(warm.status().unwrap().success());
+    node.child.terminate();
+    site.start("ab", &flags).child.terminate();
+
+    hub.edit("gated", |model| model.readers = Some(vec!["bob"]));
+    node = site.start("a", &flags);
+    assert_eq!(status(&node, "gated", "Bearer ann"), 403);
+    node.child.terminate();
+    hub.state().is_down = true;
+    node = site.start("ab", &flags);
+    assert_eq!(["Bearer ann", "Bearer bob"].map(|login| status(&node, "Gated", login)), [503, 200]);
 }
