@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 use straightway_testing::origin::{Origin, Reply};
 
 use crate::nodes::{Nodes, Setup};
-use crate::scripted::kinds::Kind;
+use crate::scripted::kinds::{Kind, sha256};
 use crate::scripted::service::Service;
 use crate::stripes::{config, start};
 
@@ -44,17 +44,42 @@ fn a_tarball_that_one_member_fetches_ahead_is_fetched_once_for_all() {
 
 #[test]
 fn a_member_reads_a_relayed_index_into_a_table_once() {
+    assert_eq!(most_reads_of_index(0), 1);
+}
+
+#[test]
+fn a_member_reads_a_long_index_again_only_for_its_own_copy() {
+    assert!((1..=2).contains(&most_reads_of_index(4000)));
+}
+
+/// A member copies a short page at once, and a long one only after some relays.
+fn most_reads_of_index(padding_lines: u32) -> usize {
     let service = Service::start(Kind::PyPiOneHost, &[0]);
     (1..PACKAGES).for_each(|number| service.publish(&[number]));
+    let padding =
+        (0..padding_lines).map(|number| format!("<p>{}</p>", sha256(&number.to_le_bytes())));
+    let links = (0..PACKAGES).map(|number| {
+        format!(
+            "<a href='/files/demo-1.0.{number}-py3-none-any.whl#sha256={}'>demo</a>",
+            sha256(&[number])
+        )
+    });
+    let page = Reply::ok(links.chain(padding).collect::<Vec<_>>().join("\n"));
+    service
+        .origin
+        .answers("/simple/demo/", [page.with("content-type: text/html").with("etag: \"1\"")]);
     let config = config(&(service.route() + "ttl = '1h'\n"));
     let filter = "straightway_proxy::mirror::index_tables=debug";
     let setup = Setup { env: vec![("STRAIGHTWAY_LOG".into(), filter.into())], ..Setup::default() };
-    let nodes = start(&config, vec![setup; 3]);
-    assert_eq!(nodes.get(0, &service.index(), &[]).status, 200);
-    wait_until_idle(&nodes);
-    for number in 0..PACKAGES {
-        assert_eq!(nodes.get(0, &service.path(number.into()), &[]).body, [number]);
+    let nodes = Nodes::start_as(3, &["--config", config.path().to_str().unwrap()], vec![setup; 3]);
+    nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
+    for member in 0..3 {
+        assert_eq!(nodes.get(member, &service.index(), &[]).status, 200);
+        wait_until_idle(&nodes);
+        for number in (0..PACKAGES).skip(member).step_by(3) {
+            assert_eq!(nodes.get(member, &service.path(number.into()), &[]).body, [number]);
+        }
     }
     let reads = [0, 1, 2].map(|member| nodes.log(member).matches("into a table").count());
-    assert_eq!(reads.iter().max(), Some(&1), "{reads:?}");
+    reads.into_iter().max().unwrap()
 }
