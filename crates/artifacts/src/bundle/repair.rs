@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{
-    File, FileParts, Item, ItemId, MirrorId, Precondition, RepositoryId, Text,
+    File, FileParts, HoldOwner, Item, ItemId, MirrorId, Precondition, RepositoryId, Text,
 };
 use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::{BundleBlob, ImportMode};
-use straightway_mirrors::record::{ArtifactRecord, RecordReason, RecordedFile};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordReason, RecordedFile};
 use straightway_proxy::Proxy;
 use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::transfer::{
@@ -128,8 +128,15 @@ impl<'a> BundleRepair<'a> {
         item: &Item,
         record: &ArtifactRecord,
     ) -> Result<Vec<RecordedFile>, TransferError> {
-        let is_public = item.reason() == RecordReason::Imported
-            || record.is_listed_in(&site.route().key_scope());
+        let routes = self.store.keeps.routes();
+        let route = site.route();
+        // `warm` may have added files to an imported model or image with a login.
+        let may_have_login = !route.settings.offline
+            && !item.is_own()
+            && record.kind.shape() != ArtifactShape::Package
+            && item.holds().any(|hold| !matches!(hold.owner, HoldOwner::Bundle(_)));
+        let is_public = item.reason() == RecordReason::Imported && !may_have_login
+            || record.is_listed_in(&route.key_scope());
         let mut lost_files = Vec::new();
         for (path, file, entry) in self.offered_files(site, item, record) {
             let lost = self.lost_parts(&path, &entry).await?;
@@ -139,8 +146,12 @@ impl<'a> BundleRepair<'a> {
             let destination =
                 |form| ImportDestination { site: site.clone(), path: path.clone(), form };
             let name_fields = record.kind.rules().name_fields(record, &file);
-            // A name entry or a package's file serves all clients, whereas the lost one may have needed a login.
-            let adds_readers = !is_public && (lost.name || name_fields.is_none());
+            let (host, url_path) = entry.host_and_path();
+            let has_same_readers = routes.owns_file(route, &entry.key, (host, url_path))
+                || matches!(routes.choose(host, url_path), Ok(Some(owner)) if owner.root() == route.root() && owner.key_scope() == route.key_scope());
+            // A name entry or a package's file serves all clients, whereas the lost one may have needed a login or another route.
+            let adds_readers =
+                !(is_public && has_same_readers) && (lost.name || name_fields.is_none());
             let needs_body = lost.body || lost.blob || name_fields.is_none();
             if adds_readers || needs_body && file.blob.is_none() {
                 self.report.unrepaired.insert(record.name());
