@@ -159,9 +159,10 @@ impl<'a> FormerEntry<'a> {
             // Only kept entries are revoked on all members.
             return mirrors.store.is_kept_anywhere(&self.key);
         }
-        // Earlier releases did not mark imported entries, but all files of an own model are imported.
+        // Earlier releases did not mark imported entries, but all files of an own model are imported. A member that is
+        // behind takes any name for an own one, and still answers the others.
         if request.route.settings.has_route_scoped_keys()
-            || mirrors.is_about_own_model(request).await
+            || mirrors.members().is_none() && mirrors.is_about_own_model(request).await
         {
             return true;
         }
