@@ -118,6 +118,11 @@ impl Item {
         })
     }
 
+    /// The length of the JSON that [`Self::records`] parses.
+    pub fn record_bytes(&self) -> usize {
+        self.records.values().map(|record| record.json.len()).sum()
+    }
+
     /// When the item was first added. Importing or keeping it again does not update this.
     pub fn arrival(&self) -> Option<ChangeTime> {
         self.arrivals.values().next_back().copied()
