@@ -29,7 +29,7 @@ pub use fault::KeepFault;
 pub use ledger::{
     DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, UnexpectedLedger, disk_policy,
 };
-pub use ledger::{LOST_LEDGER_ADVICE, ledger_damage_in};
+pub use ledger::{LOST_LEDGER_ADVICE, fsck};
 pub use service::{Artifacts, LocalMember};
 pub use storage::KeepStorage;
 pub use straightway_ledger::TagChanges;

@@ -66,6 +66,8 @@ pub use cache::memory::MemoryStats;
 pub use cache::retain::RetainPredicate;
 #[doc(hidden)]
 pub use cache::send::SendOutcome;
+#[doc(hidden)]
+pub use check::fsck::fsck_with_keeps;
 pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
 pub use check::presence::Presence;
 #[doc(hidden)]

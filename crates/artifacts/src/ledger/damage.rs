@@ -1,7 +1,8 @@
 //! What the scrubber, `verify` and `fsck` learn about damage to the stored ledger.
+use std::path::Path;
 use std::sync::Arc;
 
-use straightway_cache::FsckReport;
+use straightway_cache::{CacheError, FsckProgress, FsckReport, Keep, fsck_with_keeps};
 
 use super::found::{LoadedKeeps, is_salvaged};
 use super::service::{SiteLedger, run_detached};
@@ -15,11 +16,20 @@ pub const LOST_LEDGER_ADVICE: &str = "both copies of the ledger are damaged, so 
 /// The stem by which a member is asked to read its ledger back. An earlier release finds no object under it.
 pub(crate) const LEDGER_STEM: &str = "\u{1}ledger";
 
-/// Describes the damage to the ledger in a checked cache file, if there is any. Takes the keeps out of `report`.
-pub fn ledger_damage_in(report: &mut FsckReport) -> Option<String> {
+/// Checks a cache file, and the ledger in it. Blocks.
+///
+/// # Errors
+/// Those of [`straightway_cache::fsck`].
+pub fn fsck(path: &Path, progress: impl FnMut(FsckProgress)) -> Result<FsckReport, CacheError> {
+    let (mut report, records) = fsck_with_keeps(path, progress)?;
+    report.metadata_damage.extend(describe_damage(records));
+    Ok(report)
+}
+
+fn describe_damage(records: Vec<Option<Keep>>) -> Option<String> {
+    let count = records.iter().filter(|record| record.is_none()).count();
     let mut keeps = LoadedKeeps::default();
-    report.keeps.drain(..).for_each(|keep| keeps.add(keep));
-    let count = report.damaged_keeps;
+    records.into_iter().flatten().for_each(|keep| keeps.add(keep));
     match keeps.rebuild_ledger().map(|loaded| loaded.ledger) {
         Err(error) => Some(error.to_string()),
         Ok(ledger) if is_salvaged(&ledger) || count > 2 && ledger.last_change_number() == 0 => {

@@ -49,7 +49,7 @@ mod watermark;
 
 pub(crate) use allowance::time_allowance;
 pub(crate) use damage::LEDGER_STEM;
-pub use damage::{LOST_LEDGER_ADVICE, ledger_damage_in};
+pub use damage::{LOST_LEDGER_ADVICE, fsck};
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub use expected::UnexpectedLedger;
 pub(crate) use files::{role_of, tag_owner};

@@ -39,12 +39,6 @@ pub struct FsckReport {
     pub regions_used: u32,
     /// The total number of regions (fixed-size allocation units) in the cache file.
     pub regions: u32,
-    /// The sound records of keeps. Only their owner can tell what is missing among them.
-    #[doc(hidden)]
-    pub keeps: Vec<Keep>,
-    /// The number of damaged records of keeps.
-    #[doc(hidden)]
-    pub damaged_keeps: usize,
 }
 
 impl FsckReport {
@@ -101,9 +95,17 @@ pub struct FsckProgress {
 /// ```
 pub fn fsck(
     path: impl AsRef<Path>,
-    mut progress: impl FnMut(FsckProgress),
+    progress: impl FnMut(FsckProgress),
 ) -> Result<FsckReport, CacheError> {
-    let path = path.as_ref();
+    fsck_with_keeps(path.as_ref(), progress).map(|(report, _)| report)
+}
+
+/// Like [`fsck`], and returns the records of keeps, with `None` for each damaged one. Only their owner can tell what is missing.
+#[doc(hidden)]
+pub fn fsck_with_keeps(
+    path: &Path,
+    mut progress: impl FnMut(FsckProgress),
+) -> Result<(FsckReport, Vec<Option<Keep>>), CacheError> {
     let io_error =
         |what| move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source };
     let file = CacheFile::open_for_reading(path)?;
@@ -142,8 +144,8 @@ pub fn fsck(
         }
         progress(FsckProgress { done, total, bytes: checker.report.bytes });
     }
-    checker.read_keeps(&index);
-    Ok(checker.report)
+    let keeps = checker.read_keeps(&index);
+    Ok((checker.report, keeps))
 }
 
 fn read_superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<String>), CacheError> {
@@ -241,20 +243,21 @@ impl FsckChecker<'_> {
         Ok(())
     }
 
-    /// Adds the newest record of each keep to the report. All extents must have been checked.
-    fn read_keeps(&mut self, index: &IndexTable) {
+    /// Returns the newest record of each keep. All extents must have been checked.
+    fn read_keeps(&self, index: &IndexTable) -> Vec<Option<Keep>> {
+        let mut damaged = Vec::new();
         let mut records = Vec::new();
         for slot in used_slots(index, &self.superblock.layout, &self.superblock.secret) {
             match self.read_keep(index, slot) {
                 Ok(record) => records.push(record),
                 // A crash has interrupted the writing or the removal of this record.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(_) => self.report.damaged_keeps += 1,
+                Err(_) => damaged.push(None),
             }
         }
         records.sort_unstable_by_key(|(_, sequence)| *sequence);
         let by_name = records.into_iter().map(|(keep, _)| (keep.name.clone(), keep));
-        self.report.keeps = by_name.collect::<BTreeMap<_, _>>().into_values().collect();
+        by_name.collect::<BTreeMap<_, _>>().into_values().map(Some).chain(damaged).collect()
     }
 
     fn read_keep(&self, index: &IndexTable, slot: u32) -> io::Result<(Keep, u64)> {

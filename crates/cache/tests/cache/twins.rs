@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use straightway_cache::{Keep, KeepStem, RawDiskCache, fsck};
+use straightway_cache::{Keep, KeepStem, RawDiskCache, fsck_with_keeps};
 
 const FILE_BYTES: u64 = 64 << 20;
 const STRETCH_BYTES: usize = 4 << 20;
@@ -29,9 +29,9 @@ fn fewest_survivors(path: &Path) -> usize {
         let mut sound = vec![0; STRETCH_BYTES];
         file.read_exact_at(&mut sound, start).unwrap();
         file.write_all_at(&vec![0; STRETCH_BYTES], start).unwrap();
-        let keeps = fsck(path, |_| {}).unwrap().keeps;
+        let (_, keeps) = fsck_with_keeps(path, |_| {}).unwrap();
         file.write_all_at(&sound, start).unwrap();
-        let names = keeps.iter().filter_map(|keep| Some(keep.name.split_once('/')?.0));
+        let names = keeps.iter().flatten().filter_map(|keep| Some(keep.name.split_once('/')?.0));
         names.collect::<BTreeSet<_>>().len()
     });
     survivors.min().unwrap()

@@ -32,14 +32,12 @@ impl FsckArgs {
 
     fn check(file: &Path, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let bar = TransferBar::new("checking", global.quiet);
-        let report = straightway_cache::fsck(file, |progress| bar.done(progress.bytes));
+        let report = straightway_artifacts::fsck(file, |progress| bar.done(progress.bytes));
         bar.finish();
-        let mut report = report.map_err(|error| {
+        let report = report.map_err(|error| {
             print_error(&error, global.json);
             CommandFailure::Printed
         })?;
-        let ledger_damage = straightway_artifacts::ledger_damage_in(&mut report);
-        report.metadata_damage.extend(ledger_damage);
         if global.json {
             print_json(&as_json(file, &report))?;
         } else {
