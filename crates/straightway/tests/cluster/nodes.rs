@@ -138,6 +138,10 @@ impl Nodes {
         if !setup.args.iter().any(|arg| arg == "--cluster-listen") {
             command.args(["--cluster-listen", &format!("{}:{}", setup.ip, self.ports[at])]);
         }
+        // The note of the ledger would otherwise stay behind, beside a temporary settings file.
+        if self.extra.iter().chain(&setup.args).any(|arg| arg == "--config") {
+            command.env("STATE_DIRECTORY", self.folder.path());
+        }
         command.args(&self.extra).args(&setup.args).args(how).envs(setup.env);
         let log = File::options().create(true).append(true).open(self.log_file(at))?;
         command.stderr(log);
