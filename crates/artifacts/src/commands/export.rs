@@ -96,6 +96,10 @@ impl Artifacts {
             }
             let mut selection = select_artifacts(self, &request).await?;
             let reader = ArtifactReader::new(proxy, operator);
+            if request.partial && self.ledger.is_lost() {
+                let describing = salvage::describe_tarballs(&reader, &mut selection.artifacts);
+                selection.warnings.extend(Box::pin(describing).await);
+            }
             let dependency_warnings =
                 Box::pin(needed::follow_dependencies(self, &reader, &request, &mut selection))
                     .await?;
@@ -189,12 +193,7 @@ async fn select_artifacts(
         ));
     }
     let mut selection = ExportSelection::default();
-    let is_ledger_lost = artifacts.ledger.is_lost();
-    if is_ledger_lost && request.partial {
-        selection.warnings.push(salvage::LOST_RECORDS_WARNING.to_owned());
-    } else if is_ledger_lost && request.kept {
-        return Err(KeepError::Conflict(LOST_LEDGER_ADVICE.to_owned()));
-    }
+    selection.warnings.extend(check_ledger(artifacts, request)?);
     let mut first_error = None;
     let mut names = Vec::new();
     for input in &request.names {
@@ -237,8 +236,8 @@ async fn select_artifacts(
         }
         selection.missing_members.extend(missing_members.iter().map(|member| member.id));
         let first_incomplete = matches.iter().find(|artifact| !artifact.has_all_parts());
-        match first_incomplete.map(|artifact| incomplete_error(artifact, kind)) {
-            Some(_) if is_ledger_lost && !request.partial => {
+        match first_incomplete.map(|artifact| incomplete_error(artifacts, artifact, kind)) {
+            Some(_) if artifacts.ledger.is_lost() && !request.partial => {
                 return Err(KeepError::Conflict(LOST_LEDGER_ADVICE.to_owned()));
             }
             Some(error) if !request.partial => return Err(error),
@@ -269,6 +268,24 @@ async fn select_artifacts(
         }));
     }
     Ok(selection)
+}
+
+/// Refuses a backup from a ledger that may lack keeps, because it would replace a complete one. A partial export gets a warning.
+fn check_ledger(
+    artifacts: &Artifacts,
+    request: &ExportRequest,
+) -> Result<Option<String>, KeepError> {
+    let (warning, refusal) = if artifacts.ledger.is_lost() {
+        (salvage::LOST_RECORDS_WARNING.to_owned(), LOST_LEDGER_ADVICE.to_owned())
+    } else if let Some(finding) = artifacts.ledger.unexpected() {
+        (finding.to_string(), format!("{finding}, and export --kept needs --partial"))
+    } else {
+        return Ok(None);
+    };
+    if request.kept && !request.partial {
+        return Err(KeepError::Conflict(refusal));
+    }
+    Ok(request.partial.then_some(warning))
 }
 
 /// Selects the kept versions that match `name`, which was parsed from the user's `input`. Fails if nothing matches, unless the name selects
@@ -398,7 +415,7 @@ fn can_export_partially(artifact: &Artifact) -> bool {
     artifact.has_all_parts() || has_file && (artifact.is_listed || is_package)
 }
 
-fn incomplete_error(artifact: &Artifact, kind: RecordKind) -> KeepError {
+fn incomplete_error(artifacts: &Artifacts, artifact: &Artifact, kind: RecordKind) -> KeepError {
     let missing_file =
         artifact.files.iter().find_map(|file| Some((&file.name, file.incomplete_reason()?)));
     let missing_part = match (missing_file.filter(|_| artifact.is_listed), kind.shape()) {
@@ -415,7 +432,12 @@ fn incomplete_error(artifact: &Artifact, kind: RecordKind) -> KeepError {
     let name = artifact.versioned_name();
     let command =
         if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };
-    let is_kept = artifact.files.iter().any(|file| file.is_kept);
-    let hint = if is_kept { "" } else { ". It is not kept, so --kept leaves it out" };
+    let hint = if artifact.files.iter().any(|file| file.is_kept) {
+        ""
+    } else if artifacts.keeps.versions().until_ms(artifact).is_some() {
+        ". It is kept only by its path, so --kept leaves it out"
+    } else {
+        ". It is not kept, so --kept leaves it out"
+    };
     KeepError::Conflict(format!("{name} lacks {missing_part}; {command} it{alternative}{hint}"))
 }

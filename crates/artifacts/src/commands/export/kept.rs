@@ -145,7 +145,7 @@ pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
         count => format!(" and {count} more"),
     };
     Some(format!(
-        "left out the keep {first_name}{suffix}, because only models, images, and Python and npm packages can be exported"
+        "left out the keep {first_name}{suffix}, because only models, images, and Python and npm packages can be exported, and only if they are kept by their name"
     ))
 }
 

@@ -1,23 +1,32 @@
 //! Describes versions by their stored files alone, so that they can be exported after the ledger was lost.
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{ItemId, Ledger};
 use straightway_mirrors::HubRequest;
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, own_commit};
+use straightway_mirrors::record::image::subject_of_tag;
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, describe_by_tarball, own_commit};
+use straightway_proxy::keep::KeepablePath;
+use tokio::task::spawn_blocking;
 
+use crate::bundle::ArtifactReader;
 use crate::inventory::Artifact;
 use crate::ledger::DAMAGED_LEDGER;
 
-pub(super) const LOST_RECORDS_WARNING: &str = "the ledger is lost, and with it the tags and descriptions of imported versions. The bundle has such images \
-    by digest and such npm packages without their page, and gives main to the last stored commit of a model; check that after the import, \
-    and use straightway tag";
+pub(super) const LOST_RECORDS_WARNING: &str = "the ledger is lost, so imported versions are described by their files. The last stored commit of a model gets main, \
+    the only kept image of a repository gets its tags, and packages lack dates, dist-tags and requires-python; check the tags after the import, \
+    and use straightway tag. Other kinds of packages and kept paths are left out, so keep them again before you release damaged-ledger";
+
+/// A tarball is read into memory.
+const MAX_TARBALL_BYTES: u64 = 256 << 20;
+/// Warnings are sent in headers, whose size is limited.
+const MAX_NAMED_TAGS: usize = 20;
 
 /// Marks the versions that the keep [`DAMAGED_LEDGER`] protects as kept, and stands in for their records. Returns warnings.
 pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<String> {
     let Some(keep) = ledger.item(&ItemId::Paths(DAMAGED_LEDGER.into())) else { return Vec::new() };
-    let stems: HashSet<&str> = keep.files().map(|file| &*file.key).collect();
+    let stems: BTreeSet<&str> = keep.files().map(|file| &*file.key).collect();
     let repository =
         |artifact: &Artifact| (artifact.route.name().clone(), artifact.name.repository.clone());
     let mut with_main: HashSet<_> =
@@ -46,7 +55,95 @@ pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<Strin
             )),
         }
     }
+    let mut images = BTreeMap::<_, Vec<_>>::new();
+    for artifact in artifacts {
+        if let Some(prefix) = manifest_prefix(artifact) {
+            images.entry(prefix).or_default().push(artifact);
+        }
+    }
+    for (prefix, mut images) in images {
+        let references =
+            stems.range(prefix.as_str()..).map_while(|stem| stem.strip_prefix(&prefix));
+        warnings.extend(restore_tags(&mut images, references));
+    }
     warnings
+}
+
+/// Takes the entries of npm versions without a record from their tarballs. Returns warnings.
+pub(super) async fn describe_tarballs(
+    reader: &ArtifactReader,
+    artifacts: &mut [Artifact],
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for artifact in artifacts {
+        if kind_of(artifact) != Some(RecordKind::Npm) || !artifact.records.is_empty() {
+            continue;
+        }
+        match npm_record(reader, artifact).await {
+            Some(record) => artifact.records = Arc::new(vec![record]),
+            None if artifact.is_listed => {}
+            None => warnings.push(format!(
+                "the package.json of {} cannot be read, so only a lock file can install it; import its bundle again if you have it",
+                artifact.versioned_name()
+            )),
+        }
+    }
+    warnings
+}
+
+async fn npm_record(reader: &ArtifactReader, package: &Artifact) -> Option<ArtifactRecord> {
+    let record = ArtifactRecord::new(
+        RecordKind::Npm,
+        package.name.repository.clone(),
+        package.revision.clone()?,
+    );
+    let tarball =
+        reader.read_file(package, package.files.first()?, MAX_TARBALL_BYTES).await.ok()?;
+    spawn_blocking(move || describe_by_tarball(record, &tarball)).await.ok()?
+}
+
+/// The protected `references` of a repository are its kept tags and manifests, but do not say which belong together. So the tags go to
+/// an image only if it has all those manifests. Otherwise the result is a warning that lists them.
+fn restore_tags<'a>(
+    images: &mut [&mut Artifact],
+    references: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let (digests, mut tags): (Vec<_>, Vec<_>) = references.partition(|text| text.contains(':'));
+    tags.retain(|tag| !images.iter().any(|image| has_tag(image, tag)));
+    let has_manifest = |image: &Artifact, digest: &str| {
+        image.documents.iter().any(|document| document.path.ends_with(digest))
+    };
+    let only_image = images.iter_mut().find(|image| {
+        image.revision.as_deref().is_some_and(|revision| digests.contains(&revision))
+            && digests.iter().all(|digest| has_manifest(image, digest))
+    });
+    if let Some(image) = only_image {
+        let image_tags = tags.extract_if(.., |tag| subject_of_tag(tag).is_none());
+        image.pointers.extend(image_tags.map(str::to_owned));
+    }
+    let repository = &images.first().filter(|_| !tags.is_empty())?.name.repository;
+    let more = if tags.len() > MAX_NAMED_TAGS { " and more" } else { "" };
+    tags.truncate(MAX_NAMED_TAGS);
+    Some(format!(
+        "only the ledger knew which images of {repository} had the tags {}{more}; pull them by digest, or use straightway tag",
+        tags.join(", ")
+    ))
+}
+
+fn has_tag(image: &Artifact, tag: &str) -> bool {
+    image.has_version(Some(tag))
+        || image.attachments.iter().any(|attachment| attachment.tag.as_deref() == Some(tag))
+}
+
+/// The beginning of the stems of all manifests in an image's repository.
+fn manifest_prefix(image: &Artifact) -> Option<String> {
+    let kind = kind_of(image).filter(|kind| *kind == RecordKind::Docker)?;
+    let path = kind.rules().pointer_paths(&image.name.repository, "tag").pop()?;
+    Some(KeepablePath::relative_to(&image.route, &path)?.stem().strip_suffix("tag")?.to_owned())
+}
+
+fn kind_of(artifact: &Artifact) -> Option<RecordKind> {
+    RecordKind::of(artifact.name.kind.about().name)
 }
 
 /// Recognises an own model by its commit, which also proves that the names of all its files are known.
