@@ -4,7 +4,7 @@
 //! the cluster, or until the operator gives it up. Later changes cannot hide it, because they are made under another ID.
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::{PathBuf, absolute};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -130,7 +130,7 @@ impl ExpectedLedgers {
         let ledgers = self.ledgers_to_note(copy, files.ledgers());
         drop(freeze_guard);
         let caches = cache_paths(copy);
-        drop(run_blocking(move || files.write(caches, ledgers)).await);
+        drop(run_blocking(move || files.write(&caches, ledgers)).await);
         started_at.elapsed()
     }
 
@@ -161,8 +161,6 @@ fn is_missed(noted: &NotedLedger, ledger: &Ledger) -> bool {
     !ledger.position().covers(&noted.position)
 }
 
-/// Symbolic links are not resolved, because the result would depend on which disks are mounted.
-fn cache_paths(copy: &LedgerCopy) -> BTreeSet<String> {
-    let disks = copy.storage.disks.reports(copy.storage.timeout).into_iter();
-    disks.map(|disk| absolute(&disk.path).unwrap_or(disk.path).display().to_string()).collect()
+fn cache_paths(copy: &LedgerCopy) -> Vec<PathBuf> {
+    copy.storage.disks.reports(copy.storage.timeout).into_iter().map(|disk| disk.path).collect()
 }

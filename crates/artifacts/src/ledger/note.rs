@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 
 use serde::{Deserialize, Serialize};
 use straightway_ledger::{LedgerId, Text, VersionVector};
@@ -45,13 +45,14 @@ struct NoteFolder {
 
 impl NoteFiles {
     /// Reads the newest note about any of `caches`.
-    pub(super) fn read(folders: Vec<PathBuf>, caches: &BTreeSet<String>) -> Self {
+    pub(super) fn read(folders: Vec<PathBuf>, caches: &[PathBuf]) -> Self {
+        let caches = spellings(caches);
         let entries = folders.iter().flat_map(fs::read_dir).flatten().flatten();
         let note = entries
             .map(|entry| entry.path())
             .filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION))
             .filter_map(|path| read_note(&path))
-            .filter(|note| !note.caches.is_disjoint(caches))
+            .filter(|note| !note.caches.is_disjoint(&caches))
             .max_by_key(|note| note.stamp);
         let folder = |path| NoteFolder { path, written_stamp: 0, has_failed: false };
         Self { folders: folders.into_iter().map(folder).collect(), note: note.unwrap_or_default() }
@@ -62,7 +63,11 @@ impl NoteFiles {
     }
 
     /// Brings the note up to date in each folder. A node that has never had a ledger to note writes nothing.
-    pub(super) fn write(&mut self, caches: BTreeSet<String>, ledgers: Vec<NotedLedger>) {
+    pub(super) fn write(&mut self, caches: &[PathBuf], ledgers: Vec<NotedLedger>) {
+        if ledgers.is_empty() && self.note.caches.is_empty() {
+            return;
+        }
+        let caches = spellings(caches);
         if ledgers != self.note.ledgers || !ledgers.is_empty() && caches != self.note.caches {
             let stamp = now_ms().max(self.note.stamp.saturating_add(1));
             self.note = LedgerNote { stamp, caches, ledgers };
@@ -82,10 +87,18 @@ impl NoteFiles {
     }
 }
 
+/// Each path as it is given, because a link may lie on a disk that is not mounted, and with its folder resolved, because the next start
+/// may spell it differently. A link to a device is not followed, because device names can change at each boot.
+fn spellings(caches: &[PathBuf]) -> BTreeSet<String> {
+    let resolve = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    let paths = caches.iter().flat_map(absolute).flat_map(|path| [resolve(&path), Some(path)]);
+    paths.flatten().map(|path| path.display().to_string()).collect()
+}
+
 fn read_note(path: &Path) -> Option<LedgerNote> {
     let note = fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
     note.inspect_err(|error| {
-        tracing::warn!(path = %path.display(), %error, "a note of the ledger cannot be read, and is ignored");
+        tracing::warn!(path = %path.display(), %error, "a note of the ledger cannot be read, so a missing or older cache may go unnoticed; check the keeps, and delete the note");
     })
     .ok()
 }

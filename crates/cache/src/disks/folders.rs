@@ -8,7 +8,7 @@ use crate::sys::file::folder_number;
 /// As many as there can be disks. The superblock has no room for more.
 const MAX_FOLDERS: u16 = 64;
 
-/// The folder in which each cache file was last opened. Maps a checksum of the file's path to a checksum of the folder's number.
+/// The folder in which each cache file was last opened. Maps a checksum of the file's path to a checksum of the folder's number and mounts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DiskFolders(BTreeMap<u32, u32>);
 
@@ -61,8 +61,11 @@ impl DiskFolders {
     }
 }
 
+/// Resolves the folder, so that all its spellings have one key.
 fn key_of(path: &Path) -> u32 {
-    crc32c(absolute(path).as_deref().unwrap_or(path).as_os_str().as_encoded_bytes())
+    let resolve =
+        || Some(absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    crc32c(resolve().as_deref().unwrap_or(path).as_os_str().as_encoded_bytes())
 }
 
 /// Follows a symbolic link, also one whose target is missing, because the cache file would be created at that target.
@@ -71,6 +74,16 @@ fn folder_of(path: &Path) -> Option<u32> {
     if let Ok(target) = path.read_link() {
         path = path.parent()?.join(target);
     }
-    let folder = path.parent()?.metadata().ok()?;
-    Some(crc32c(&folder_number(&folder).to_le_bytes()))
+    let folder = path.parent()?;
+    let numbers = [folder_number(&folder.metadata().ok()?), mounts_above(folder).unwrap_or(0)];
+    Some(crc32c(&numbers.map(u64::to_le_bytes).concat()))
+}
+
+/// Counts the mounts at or above `folder`, on Linux. A disk and its mount point can have the same inode number, as all btrfs subvolumes do.
+fn mounts_above(folder: &Path) -> Option<u64> {
+    let folder = folder.canonicalize().ok()?;
+    let table = std::fs::read("/proc/self/mounts").ok()?;
+    let table = String::from_utf8_lossy(&table);
+    let points = table.lines().filter_map(|line| line.split(' ').nth(1));
+    Some(points.filter(|point| folder.starts_with(point.replace("\\040", " "))).count() as u64)
 }

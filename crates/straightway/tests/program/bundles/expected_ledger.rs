@@ -4,11 +4,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use straightway_testing::{Node, wait_until};
+use straightway_testing::{Node, Undo, flip_on_disk, wait_until};
 use tempfile::TempDir;
 
 use super::{done, folder, run};
+use crate::origins::publisher::Publisher;
 use crate::origins::releases::{Services, Source};
+use crate::origins::s3::S3Client;
 
 const FILES: usize = 12;
 
@@ -125,6 +127,9 @@ fn a_missing_ledger_is_reported_and_its_names_stay_closed_until_it_is_confirmed(
 
     let node = machine.start("a");
     assert!(problem(&node, "ledger").contains("another ledger"));
+    let backup = ["export", "--kept", "-o", "backup.tar", "--partial"];
+    assert!(!run(&node, machine.dir.path(), &backup[..4], b"").status.success());
+    assert!(machine.run(&node, &backup).contains("another ledger"));
     assert!(!machine.asks_hub(&node, "own"));
     assert!(machine.run(&node, &["confirm"]).contains("org/own is no longer an own model"));
     assert!(machine.asks_hub(&node, "own"));
@@ -133,6 +138,7 @@ fn a_missing_ledger_is_reported_and_its_names_stay_closed_until_it_is_confirmed(
     let node = machine.start("a");
     assert_eq!(problem(&node, "ledger"), "");
     assert!(serves(&node, "later"));
+    machine.run(&node, &backup[..4]);
     assert_eq!(machine.run(&node, &["confirm"]), "nothing to confirm\n");
 }
 
@@ -298,4 +304,119 @@ fn a_cache_file_with_holes_is_preallocated_again() {
     assert!(allocated_mib() < 32);
     assert!(serves(&machine.start("b"), "own"));
     assert!(allocated_mib() >= 32);
+}
+
+#[test]
+fn a_note_is_found_by_another_spelling_of_the_path() {
+    for (first, second) in [("a", "l"), ("l", "a")] {
+        let machine = Machine::new();
+        std::os::unix::fs::symlink("a", machine.path("l")).unwrap();
+        machine.publish_and_stop(machine.start(first), "own");
+        machine.toggle_mount("a");
+        assert!(problem(&machine.start(second), "ledger").contains("no ledger"), "{first}");
+    }
+}
+
+#[test]
+fn an_empty_mount_point_is_noticed_by_another_spelling_of_the_path() {
+    let machine = Machine::new();
+    std::os::unix::fs::symlink("b", machine.path("l")).unwrap();
+    machine.start("ab").kill();
+    machine.toggle_mount("b");
+    assert!(problem(&machine.start("al"), "disk").contains("empty mount point"));
+}
+
+#[test]
+fn a_mount_point_with_the_inode_number_of_its_disk_is_noticed() {
+    let machine = Machine::new();
+    let mount =
+        || Undo::new(r#"mount -t tmpfs none "$1""#, r#"umount --lazy "$1""#, &[&machine.path("b")]);
+    let (Ok(_below), Ok(disk)) = (mount(), mount()) else {
+        return println!("SKIP a mount point with the inode number of its disk: needs root");
+    };
+    machine.start("ab").kill();
+    drop(disk);
+    assert!(problem(&machine.start("ab"), "disk").contains("empty mount point"));
+}
+
+#[test]
+fn neither_s3_nor_xet_asks_the_hub_for_a_name_of_a_missing_ledger() {
+    const FILE: &str = "/huggingface/org/own/resolve/main/weights";
+    let machine = Machine::new();
+    let hub = Publisher::start();
+    hub.push_model("org/own", &[("weights", &vec![b'x'; 2 << 20])]);
+    let settings = format!(
+        "s3 = '127.0.0.1:0'\ndata_dir = 'data'\n[[route]]\nmirror = 'huggingface'\norigin = '{}/hub/'\nxet_from = '1MiB'\n",
+        hub.origin.url()
+    );
+    fs::write(machine.path("straightway.toml"), settings).unwrap();
+    let target = |url: &str| url[url.find("/huggingface/").unwrap()..].to_owned();
+
+    // A client begins to download the stranger's model before the name is an own one.
+    let mut node = machine.start("a");
+    let head = node.client().request("HEAD", FILE, &[], None).unwrap();
+    let link = target(head.header("link").unwrap().split_once('>').unwrap().0);
+    let token = node.client().get(&link).unwrap().json();
+    let cas = target(token["casUrl"].as_str().unwrap());
+    let list = format!("{cas}/v1/reconstructions/{}", head.header("x-xet-hash").unwrap());
+    let login = format!("Bearer {}", token["accessToken"].as_str().unwrap());
+    let get = |node: &Node, path: &str| {
+        node.client().request("GET", path, &[("authorization", &login)], None)
+    };
+    let terms = get(&node, &list).unwrap().json();
+    let hash = terms["terms"][0]["hash"].as_str().unwrap();
+    let term = target(terms["fetch_info"][hash][0]["url"].as_str().unwrap());
+    node.child.terminate();
+    fs::copy(machine.path("a/cache"), machine.path("backup")).unwrap();
+    machine.publish_and_stop(machine.start("a"), "own");
+    fs::rename(machine.path("backup"), machine.path("a/cache")).unwrap();
+    fs::remove_file(machine.path("data/disks")).unwrap();
+
+    let node = machine.start("a");
+    let requests = hub.origin.count(|_| true);
+    let s3 = S3Client::anonymous(&node);
+    let successes = || {
+        let succeeds = |path: &str| get(&node, path).is_ok_and(|answer| answer.status == 200);
+        [
+            s3.list("org/own/") == ["org/own/weights"],
+            s3.request("GET", "org/own/weights", &[]).status == 200,
+            succeeds(&link),
+            succeeds(&list) && succeeds(&term),
+        ]
+    };
+    assert_eq!(successes(), [false; 4]);
+    assert!(!get(&node, &term).is_ok_and(|answer| answer.status == 200));
+    node.client().get("/huggingface/api/models/org/own/xet-read-token/main").unwrap();
+    assert_eq!(hub.origin.count(|_| true), requests);
+    machine.run(&node, &["confirm"]);
+    assert_eq!(successes(), [true; 4]);
+}
+
+#[test]
+fn the_ledger_is_mended_on_each_disk_by_verify_and_by_a_start() {
+    let machine = Machine::new();
+    let mut node = machine.start("ab");
+    machine.publish(&node, "own");
+    for (disk, is_running) in [("a", true), ("b", true), ("a", false), ("b", false)] {
+        let path = machine.path(disk).join("cache");
+        if !is_running {
+            node.child.terminate();
+        }
+        let bytes = fs::read(&path).unwrap();
+        let places = memchr::memmem::find_iter(&bytes, "\u{1}ledger/");
+        let writers: Vec<_> = places.map(|place| flip_on_disk(&path, place as u64)).collect();
+        assert!(writers.len() >= 4);
+        if is_running {
+            machine.run(&node, &["verify", "huggingface:"]);
+        } else {
+            node = machine.start("ab");
+        }
+        assert!(serves(&node, "own"), "{disk} {is_running}");
+        node.child.terminate();
+        machine.run(&node, &["fsck", "a/cache", "b/cache"]);
+        let (_, records) = straightway_cache::fsck_with_keeps(&path, |_| {}).unwrap();
+        let copies = records.iter().flatten().filter(|keep| keep.name.contains("ledger/head/"));
+        assert_eq!(copies.count(), 2, "{disk} {is_running}");
+        node = machine.start("ab");
+    }
 }
