@@ -2,9 +2,9 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use http::header::CONTENT_TYPE;
 use http::{Extensions, Method};
 use straightway_caching::{Forward, invalidated_uris};
-use straightway_mirrors::ReadOnlyPost;
 
 use crate::cache::fetch::OriginFetch;
 use crate::cache::plan::FetchPlan;
@@ -96,9 +96,12 @@ impl HttpCache {
         request: &ProxyRequest,
         response: &OriginResponse,
     ) -> u64 {
-        // Each `npm ci` posts an audit, and an invalidation would discard all pages that the node has made.
-        let path = request.original.path_and_query.path();
-        if request.route.read_only_post(&request.method, path) == Some(ReadOnlyPost::Plain) {
+        // Installs post audits and batches of Git LFS, and an invalidation would discard all pages that the node has made. A Python index
+        // takes uploads at the URL of its search.
+        let is_upload = (request.headers.get(CONTENT_TYPE))
+            .is_some_and(|media_type| media_type.as_bytes().starts_with(b"multipart/"));
+        let uri = request.original.path_and_query.clone().into();
+        if request.route.looks_read_only(&request.method, &uri) && !is_upload {
             return 0;
         }
         let uris = invalidated_uris(&request.head(), &(&response.head).into());
@@ -123,7 +126,7 @@ impl HttpCache {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
         // Remove the mirror's derived entries too, because a deploy reads an index and writes it back, so it must not get an old copy. Skip
-        // `POST`, which on a mirror is only a query, such as a batch of Git LFS.
+        // `POST`, which on a mirror goes to an endpoint, not to the index itself.
         if request.preset().is_some() && request.method != Method::POST {
             for key in keys.iter().filter(|key| routes.may_have_forms(key)) {
                 self.invalidate_derived(key).await;

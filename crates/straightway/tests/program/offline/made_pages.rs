@@ -73,7 +73,9 @@ fn the_short_form_stands_in_with_the_latest_possible_dates() {
 fn a_page_is_not_made_again_after_unrelated_writes() {
     let registry = Origin::start();
     publish(&registry, 1..2, 0);
-    let site = Site::connected(&route(&registry));
+    let service = Origin::answering(|_| Reply::ok("{}"));
+    let others = ["pypi", "github"].map(|kind| route(&service).replace("npm", kind));
+    let site = Site::connected(&(route(&registry) + &others.concat()));
     site.warm("npm:a@1.0.0", KEEP);
     // The text changes under one `ETag`, so it shows when the page was made.
     let shown_mark = |mark: u8| {
@@ -96,9 +98,22 @@ fn a_page_is_not_made_again_after_unrelated_writes() {
     assert_eq!(shown_mark(2), 1);
     let audit = "/-/npm/v1/security/advisories/bulk";
     registry.answers(audit, [Reply::ok("{}")]);
-    let answer = site.node.client().request("POST", &format!("/npm{audit}"), &[], Some(b"{}"));
-    assert_eq!(answer.unwrap().status, 200);
-    assert_eq!(shown_mark(3), 1);
+    for (path, media_type, body, mark) in [
+        (&*format!("/npm{audit}"), "application/json", "{}", 1),
+        (
+            "/github/a/b.git/info/lfs/objects/batch",
+            "application/json",
+            r#"{"operation":"download","objects":[]}"#,
+            1,
+        ),
+        ("/pypi/pypi", "text/xml", "<methodName>search</methodName>", 1),
+        ("/pypi/pypi", "multipart/form-data; boundary=a", "an upload", 3),
+    ] {
+        let fields = [("content-type", media_type)];
+        let answer = site.node.client().request("POST", path, &fields, Some(body.as_bytes()));
+        assert_eq!(answer.unwrap().status, 200, "{path}");
+        assert_eq!(shown_mark(3), mark, "{path} {body}");
+    }
 }
 
 #[test]
