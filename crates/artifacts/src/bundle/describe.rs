@@ -17,7 +17,9 @@ use straightway_proxy::transfer::{
 };
 use tokio::task::spawn_blocking;
 
+use super::readers::note_stored;
 use crate::inventory::{Artifact, ArtifactFile, MissingReason};
+use crate::keep::Keeps;
 
 /// Maximum total size of the metadata pages that are read for one version.
 const MAX_PAGE_BYTES: u64 = 96 << 20;
@@ -72,6 +74,17 @@ impl ArtifactReader {
                 Ok(layout.finish()?.artifacts)
             }
         }
+    }
+
+    /// Notes in a record of `artifact` who can read it at this site.
+    pub(crate) async fn note_readers(
+        &self,
+        keeps: &Keeps,
+        artifact: &Artifact,
+        record: &mut ArtifactRecord,
+    ) -> Result<(), TransferError> {
+        let (site, _) = self.begin_record(artifact)?;
+        Box::pin(note_stored((keeps, &self.holders), &site, artifact, record)).await
     }
 
     /// Builds the part of a bundle that describes a version.
@@ -175,7 +188,9 @@ impl ArtifactReader {
         let earlier_records = artifact.records.clone();
         spawn_blocking(move || {
             let pages = choose_pages(&record, &files, pages);
-            rules.describe(record, files, &pages, &earlier_records)
+            let mut records = rules.describe(record, files, &pages, &earlier_records);
+            records.iter_mut().for_each(ArtifactRecord::clear_readers);
+            records
         })
         .await
         .map_err(|_| TransferError::Interrupted)

@@ -12,6 +12,7 @@ use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream}
 
 use super::conflicts::Conflicts;
 use super::input::BundleInput;
+use super::readers::note_import;
 use super::removals::PastRemovals;
 use super::report::{ImportReport, ImportedArtifact};
 use super::reuse::{
@@ -84,6 +85,9 @@ impl<'a> OpenBundle<'a> {
         };
         let reused_blobs = needed_sources(&artifacts, reused_blobs, sources)?;
         if mode == ImportMode::Artifacts {
+            for (site, record) in &mut artifacts {
+                note_import(site, record).await;
+            }
             store.conflicts = Box::pin(Conflicts::find(keeps, &store.holders, &artifacts)).await;
         }
         Ok(Self {
@@ -198,7 +202,7 @@ pub(super) fn find_sites(
     let sited_records = records.into_iter().map(|mut record| {
         // These are facts about this site, which a bundle cannot know.
         record.is_retagged = false;
-        record.page_scopes.clear();
+        record.clear_readers();
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();

@@ -5,6 +5,7 @@ mod destination;
 mod export;
 mod import;
 mod input;
+mod readers;
 mod removals;
 mod repair;
 mod report;

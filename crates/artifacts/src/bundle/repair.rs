@@ -1,7 +1,7 @@
 //! [`BundleRepair`]: replaces the lost files of kept versions with those of a bundle.
 //!
 //! The ledger says which files belong where, and the bundle only supplies bytes by their digest. So it also mends a later version that
-//! shares a file with one of its own, and cannot bring other bytes, versions or tags.
+//! shares a file with one of its own, and cannot bring other bytes, versions, tags or readers.
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use straightway_ledger::{
 };
 use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::{BundleBlob, ImportMode};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordReason, RecordedFile};
+use straightway_mirrors::record::{ArtifactRecord, Audience, RecordReason, RecordedFile};
 use straightway_proxy::Proxy;
 use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::transfer::{
@@ -21,6 +21,7 @@ use super::conflicts::Conflicts;
 use super::destination::ImportDestination;
 use super::import::find_sites;
 use super::input::BundleInput;
+use super::readers::{audience_to_restore, has_proof, proof_at};
 use super::report::ImportReport;
 use super::reuse::RecordWithMirror;
 use super::store::{BundleStore, UnfinishedKey};
@@ -41,6 +42,8 @@ pub(crate) struct BundleRepair<'a> {
     offers: HashMap<Digest, RecordedFile>,
     /// The keys that have been read back, because versions share files.
     checked_keys: HashSet<Text>,
+    /// The owner of the holds that an import of this bundle has made.
+    bundle: HoldOwner,
     store: BundleStore,
     input: BundleInput<'a>,
 }
@@ -58,6 +61,7 @@ impl<'a> BundleRepair<'a> {
         stream: TransferStream<'a>,
     ) -> Result<Self, TransferError> {
         let (input, contents) = BundleInput::open(mode, stream).await?;
+        let bundle = HoldOwner::Bundle(contents.digest().into());
         let omitted_blobs = contents.reused.into_iter().map(|reused| reused.blob.hex).collect();
         let mut mirrors = BTreeMap::new();
         let mut offers = HashMap::new();
@@ -73,7 +77,8 @@ impl<'a> BundleRepair<'a> {
             lost_names: Vec::new(),
             offers,
             checked_keys: HashSet::new(),
-            store: BundleStore::new(proxy, keeps, operator.route.is_some()),
+            bundle,
+            store: BundleStore::new(proxy, keeps, false),
             input,
         };
         for (mirror, site) in mirrors {
@@ -129,33 +134,36 @@ impl<'a> BundleRepair<'a> {
         record: &ArtifactRecord,
     ) -> Result<Vec<RecordedFile>, TransferError> {
         let routes = self.store.keeps.routes();
-        let route = site.route();
-        // `warm` may have added files to an imported model or image with a login.
-        let may_have_login = !route.settings.offline
-            && !item.is_own()
-            && record.kind.shape() != ArtifactShape::Package
-            && item.holds().any(|hold| !matches!(hold.owner, HoldOwner::Bundle(_)));
-        let is_public = item.reason() == RecordReason::Imported && !may_have_login
-            || record.is_listed_in(&route.key_scope());
         let mut lost_files = Vec::new();
         for (path, file, entry) in self.offered_files(site, item, record) {
-            let lost = self.lost_parts(&path, &entry).await?;
+            let mut lost = self.lost_parts(&path, &entry).await?;
+            let Ok(proof) = proof_at(site, record.kind, &path) else { continue };
+            // The proof of a login or of another route can outlast an imported one. A fetched one may have been revoked instead.
+            lost.name |= entry.stored.name
+                && item.reason() == RecordReason::Imported
+                && file.readers.audience(&TransferMirror::scope_of(&proof)) != Audience::Logins
+                && matches!(has_proof(&self.store.holders, &proof).await, Ok(false));
             if lost.is_empty() {
                 continue;
             }
             let destination =
                 |form| ImportDestination { site: site.clone(), path: path.clone(), form };
             let name_fields = record.kind.rules().name_fields(record, &file);
-            let (host, url_path) = entry.host_and_path();
-            let has_same_readers = routes.owns_file(route, &entry.key, (host, url_path))
-                || matches!(routes.choose(host, url_path), Ok(Some(owner)) if owner.root() == route.root() && owner.key_scope() == route.key_scope());
-            // A name entry or a package's file serves all clients, whereas the lost one may have needed a login or another route.
-            let adds_readers =
-                !(is_public && has_same_readers) && (lost.name || name_fields.is_none());
+            let audience = audience_to_restore(
+                &routes,
+                (site, &proof),
+                (item, record),
+                (&entry, &file),
+                &self.bundle,
+            );
+            let adds_readers = audience == Audience::Logins && (lost.name || name_fields.is_none());
             let needs_body = lost.body || lost.blob || name_fields.is_none();
             if adds_readers || needs_body && file.blob.is_none() {
                 self.report.unrepaired.insert(record.name());
                 continue;
+            }
+            if audience == Audience::Route {
+                self.store.keys_with_credentials.insert(proof.key().to_owned());
             }
             if let Some(hex) = file.blob.clone().filter(|_| needs_body) {
                 let body = destination(EntrySelector::of(&file));

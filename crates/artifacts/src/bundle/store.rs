@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use straightway_mirrors::bundle::{BundleBlob, BundleError, ImportMode, ReusedBlob};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
@@ -24,7 +24,7 @@ use super::staging::Staging;
 use crate::keep::Keeps;
 
 /// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
-const MAX_CONCURRENT_CALLS: usize = 16;
+pub(super) const MAX_CONCURRENT_CALLS: usize = 16;
 
 /// The writes of one import or repair.
 pub(super) struct BundleStore {
@@ -37,6 +37,8 @@ pub(super) struct BundleStore {
     /// The responses to store for each blob, keyed by the blob's hex digest.
     pub(super) bodies: BTreeMap<String, Vec<ImportDestination>>,
     pub(super) conflicts: Conflicts,
+    /// The keys of the entries that a repair stores in place of downloads with the route's credentials.
+    pub(super) keys_with_credentials: HashSet<String>,
 }
 
 /// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
@@ -51,6 +53,7 @@ impl BundleStore {
             is_for_one_route,
             bodies: BTreeMap::new(),
             conflicts: Conflicts::default(),
+            keys_with_credentials: HashSet::new(),
         }
     }
 
@@ -177,7 +180,7 @@ impl BundleStore {
             };
             let mut digests = vec![blob_digest.clone()];
             add_digests(&mut digests, digest, &request);
-            let mut headers = file_headers(digest, blob.len);
+            let mut headers = self.headers(&request, digest, blob.len);
             if !request.is_for_shared_body() {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
@@ -238,7 +241,8 @@ impl BundleStore {
         file: &RecordedFile,
         extra_headers: Vec<(&'static str, String)>,
     ) -> Result<ImportDestination, TransferError> {
-        let mut headers = file_headers(&file.digest, file.size);
+        let request = self.request(&destination)?;
+        let mut headers = self.headers(&request, &file.digest, file.size);
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
@@ -246,9 +250,7 @@ impl BundleStore {
         for (name, value) in extra_headers {
             headers.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
         }
-        self.holders
-            .store(&self.request(&destination)?, (&headers, &[]), (0, stream::empty().boxed()))
-            .await?;
+        self.holders.store(&request, (&headers, &[]), (0, stream::empty().boxed())).await?;
         Ok(destination)
     }
 
@@ -292,23 +294,18 @@ impl BundleStore {
         }
     }
 
-    /// Whether any member stores the response. Asks the member assigned to the key first, and then all members, because the assignment may
-    /// have changed since the response was written.
-    async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
-        let holder_result = self.is_stored_at_holder(destination, false).await;
-        if !matches!(holder_result, Ok(true)) {
-            let request = self.request(destination)?;
-            for holder in self.holders.all() {
-                if let Ok(Some(_)) = self
-                    .holders
-                    .send(holder, &request, &destination.presence_call(false), None)
-                    .await
-                {
-                    return Ok(true);
-                }
-            }
+    fn headers(&self, request: &ProxyRequest, digest: &Digest, len: u64) -> HeaderMap {
+        let mut headers = file_headers(digest, len);
+        if self.keys_with_credentials.contains(request.key()) {
+            TransferMirror::bind_to_credentials(&mut headers);
         }
-        holder_result
+        headers
+    }
+
+    async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
+        let request = self.request(destination)?;
+        let holder = self.holders.head_holder(&request, destination.len());
+        self.holders.is_stored_anywhere(holder, &request, destination.presence_call(false)).await
     }
 
     async fn is_stored_at_holder(

@@ -9,10 +9,10 @@ use straightway_ledger::{
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{ArtifactName, PRESETS};
+use straightway_proxy::Route;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
-use straightway_proxy::transfer::{BundleOperator, HolderCall, HolderClient};
-use straightway_proxy::{Proxy, Route};
+use straightway_proxy::transfer::BundleOperator;
 
 use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
@@ -99,7 +99,6 @@ impl Artifacts {
             return Ok(Vec::new());
         };
         let mut reader = ArtifactReader::new(proxy, operator);
-        let holders = proxy.holders();
         let mut records = Vec::new();
         for mut artifact in self.find_all(names).await? {
             let is_selected = |path: &str| {
@@ -120,8 +119,10 @@ impl Artifacts {
                 Ok(new_records) => {
                     for mut record in new_records {
                         omit_pulled_files(&mut record, &artifact, is_selected);
-                        if has_anonymous_page(proxy, &holders, operator, &artifact, &record).await {
-                            record.page_scopes.insert(artifact.route.key_scope());
+                        if let Err(error) =
+                            reader.note_readers(&self.keeps, &artifact, &mut record).await
+                        {
+                            tracing::warn!(name = %record.name(), %error, "its readers are not noted, so a repair may leave files out; keep it again");
                         }
                         records.push((artifact.route.clone(), record));
                     }
@@ -239,33 +240,6 @@ impl LedgerAdditions {
             preconditions: self.preconditions,
         }
     }
-}
-
-/// Whether a page of the package index that lists `record` is stored for the clients without a login.
-async fn has_anonymous_page(
-    proxy: &Proxy,
-    holders: &HolderClient,
-    operator: &BundleOperator,
-    artifact: &Artifact,
-    record: &ArtifactRecord,
-) -> bool {
-    let operator =
-        BundleOperator { route: Some(artifact.route.name().to_string()), ..operator.clone() };
-    let Ok(site) = proxy.select_mirror(&operator, record.kind, None) else { return false };
-    let rules = record.kind.rules();
-    let mut paths: BTreeSet<_> =
-        artifact.documents.iter().map(|document| document.path.as_str()).collect();
-    paths
-        .retain(|path| rules.page(&record.repository, path).is_some_and(|page| page.lists(record)));
-    for path in paths {
-        for request in site.anonymous_requests(path, None) {
-            let check = HolderCall::Check { file: None, is_use: false };
-            if matches!(holders.ask(&request, check).await, Ok(Some(_))) {
-                return true;
-            }
-        }
-    }
-    false
 }
 
 /// Marks a model's files as deliberately omitted, except those that `is_selected` selects or that are kept (protected from eviction). The

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::names::{is_safe_path, is_safe_relative_path};
+use super::readers::FileReaders;
 use crate::digest::Digest;
 use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::kind::RecordKind;
@@ -78,6 +79,9 @@ pub struct ArtifactRecord {
     /// Bundles omit it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub page_scopes: BTreeSet<String>,
+    /// The routes that have imported the version, by the host and path in their keys. Bundles omit it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub import_routes: BTreeSet<String>,
 }
 
 /// An OCI referrer: a manifest, such as a signature, that is attached to another manifest.
@@ -124,6 +128,9 @@ pub struct RecordedFile {
     /// True if the operator deliberately excluded the file.
     #[serde(default, rename = "omitted", skip_serializing_if = "std::ops::Not::not")]
     pub is_omitted: bool,
+    /// Who could read the file at this site when it was imported or kept. Bundles omit it.
+    #[serde(default, skip_serializing_if = "FileReaders::is_unknown")]
+    pub readers: FileReaders,
     /// The hex digest of the blob with the file's content. `None` if the bundle does not contain the content.
     #[serde(skip)]
     pub blob: Option<String>,
@@ -147,6 +154,7 @@ impl RecordedFile {
             attributes: None,
             path: None,
             is_omitted: false,
+            readers: FileReaders::default(),
             blob: None,
             media_type: None,
         }
@@ -183,6 +191,7 @@ impl ArtifactRecord {
             referrers: BTreeMap::new(),
             locks: BTreeSet::new(),
             page_scopes: BTreeSet::new(),
+            import_routes: BTreeSet::new(),
         }
     }
 
@@ -211,6 +220,20 @@ impl ArtifactRecord {
         self.page_scopes.contains("") || self.page_scopes.contains(scope)
     }
 
+    /// Whether only other routes than the one with `key_path` have imported the version.
+    pub fn is_imported_elsewhere(&self, key_path: &str) -> bool {
+        !self.import_routes.is_empty() && !self.import_routes.contains(key_path)
+    }
+
+    /// Removes all notes on who may read the version, which are true of one site only.
+    pub fn clear_readers(&mut self) {
+        self.page_scopes.clear();
+        self.import_routes.clear();
+        for file in &mut self.files {
+            file.readers = FileReaders::default();
+        }
+    }
+
     /// Adds a package file that clients download from `path`. The path is recorded only if it is valid and differs from the file's default
     /// path.
     pub(super) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
@@ -224,13 +247,20 @@ impl ArtifactRecord {
     pub fn extend(&mut self, other: &Self) {
         let mut other_files: BTreeMap<_, _> =
             other.files.iter().map(|file| (&file.name, file)).collect();
+        // The page that `other` has seen may not list a further file.
+        if self.files.iter().all(|file| other_files.contains_key(&file.name)) {
+            self.page_scopes.extend(other.page_scopes.iter().cloned());
+        }
         for file in &mut self.files {
-            file.is_omitted &=
-                other_files.remove(&file.name).is_none_or(|other_file| other_file.is_omitted);
+            let Some(other_file) = other_files.remove(&file.name) else { continue };
+            file.is_omitted &= other_file.is_omitted;
+            if file.digest == other_file.digest {
+                file.readers.inherit(&other_file.readers);
+            }
         }
         self.files.extend(other_files.into_values().cloned());
         self.is_own |= other.is_own;
-        self.page_scopes.extend(other.page_scopes.iter().cloned());
+        self.import_routes.extend(other.import_routes.iter().cloned());
         self.is_local |= other.is_local;
         self.is_retagged |= other.is_retagged;
         self.referrers.extend(other.referrers.clone());

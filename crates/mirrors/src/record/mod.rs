@@ -20,6 +20,7 @@ mod page_writer;
 mod pypi;
 mod pypi_head;
 mod pypi_link;
+mod readers;
 mod rules;
 mod stored;
 
@@ -37,6 +38,7 @@ pub use npm_tarball::describe_by_tarball;
 pub use page_choice::{StoredPage, choose_pages};
 pub use page_excerpt::{PageEntry, PageExcerpt};
 pub use page_writer::PageWriter;
+pub use readers::{Audience, FileReaders};
 pub use rules::{KindRules, PackagePage, PageAddition, PageEdits, PageMergeMode};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 

@@ -2,7 +2,7 @@
 //!
 //! | entry in the former scope | is read |
 //! |---|---|
-//! | imported, or fetched anonymously | by all clients of the route |
+//! | imported at this route, or fetched anonymously | by all clients of the route |
 //! | fetched with a client's login | by that login, until the service refuses it |
 //! | fetched with the route's credentials | by no client |
 //!
@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::header::CACHE_CONTROL;
-use straightway_mirrors::{HubRequest, StorageForm};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::{ArtifactName, HubRequest, StorageForm};
 
 use super::keys::{self, KeyScope};
 use super::service::MirrorService;
@@ -24,6 +25,7 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{IMPORTED_HEADER, MirrorStep, parse_header};
+use crate::route::spelling;
 use crate::upstream::StatusClass;
 
 /// The stored counterpart of a cache request in the former scope of its route.
@@ -159,15 +161,48 @@ impl<'a> FormerEntry<'a> {
             // Only kept entries are revoked on all members.
             return mirrors.store.is_kept_anywhere(&self.key);
         }
-        // Earlier releases did not mark imported entries, but all files of an own model are imported. A member that is
-        // behind takes any name for an own one, and still answers the others.
-        if request.route.settings.has_route_scoped_keys()
-            || mirrors.members().is_none() && mirrors.is_about_own_model(request).await
-        {
-            return true;
-        }
         let entry = mirrors.store.uncounted().reopen(&self.key).await;
         let entry = entry.ok_or_log("a kept response cannot be opened").flatten();
-        entry.is_some_and(|entry| entry.head.headers().contains_key(IMPORTED_HEADER))
+        let is_marked = entry.is_some_and(|entry| {
+            entry.head.headers().get(IMPORTED_HEADER).is_some_and(|mark| mark == "1")
+        });
+        let is_anonymous = !is_marked && request.route.settings.has_route_scoped_keys();
+        is_anonymous || self.is_import_of_route(is_marked).await == Some(true)
+    }
+
+    /// Returns `None` if this member cannot tell, because its ledger is behind.
+    async fn is_import_of_route(&self, is_marked: bool) -> Option<bool> {
+        let Self { mirrors, request, .. } = *self;
+        let source = mirrors.cache.record_source()?;
+        let kind = request.preset()?;
+        let place = &request.mirror_request.as_ref()?.located.place;
+        let Some(subject) = kind.subject(place) else { return Some(is_marked) };
+        let name = ArtifactName {
+            kind,
+            repository: subject.repository,
+            version: subject.version,
+            is_beginning: false,
+        };
+        let records = source.records(&name).await.unwrap_or_default();
+        source.watch_changes()?;
+        let root = request.route.root()?;
+        let key_path = request.route.key_path();
+        let (foreign, local): (Vec<_>, Vec<_>) = records
+            .for_root(&root)
+            .map(|record| &record.artifact)
+            .partition(|record| record.is_imported_elsewhere(&key_path));
+        if !is_marked {
+            // Earlier releases did not mark imported entries, but all files of an own model are imported.
+            return Some(
+                local
+                    .iter()
+                    .any(|model| model.is_own && name.version.as_ref() == Some(&model.version)),
+            );
+        }
+        // The file's URL does not settle this, because the route takes over the URLs of a deleted one that had a `host`.
+        let has_file = |record: &ArtifactRecord| {
+            record.chosen_files().any(|file| *spelling::path(&record.path_of(file)) == *place.path)
+        };
+        Some(foreign.is_empty() || local.into_iter().any(has_file))
     }
 }

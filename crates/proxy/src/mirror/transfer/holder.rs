@@ -132,6 +132,29 @@ impl HolderClient {
         })
     }
 
+    /// Whether any member passes `check`. Asks `holder` first, and then all members, because the assignment may have changed since the
+    /// response was written. Fails only if `holder` does.
+    #[inline(never)]
+    pub fn is_stored_anywhere<'a>(
+        &'a self,
+        holder: Holder,
+        request: &'a ProxyRequest,
+        check: HolderCall,
+    ) -> BoxFuture<'a, Result<bool, TransferError>> {
+        Box::pin(async move {
+            let result =
+                self.send(holder, request, &check, None).await.map(|found| found.is_some());
+            if !matches!(result, Ok(true)) {
+                for holder in self.all() {
+                    if let Ok(Some(_)) = self.send(holder, request, &check, None).await {
+                        return Ok(true);
+                    }
+                }
+            }
+            result
+        })
+    }
+
     /// Returns this node and all other reachable members.
     pub fn all(&self) -> Vec<Holder> {
         let members = self.origins.members.iter();

@@ -227,7 +227,7 @@ fn head_of(
         |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
     let mut headers: HeaderMap = header_lines.iter().filter_map(parse_line).collect();
     headers.insert(CONTENT_LENGTH, len.into());
-    headers.insert(IMPORTED_HEADER, HeaderValue::from_static("1"));
+    headers.entry(IMPORTED_HEADER).or_insert(HeaderValue::from_static("1"));
     let policy = request.policy();
     let status = StatusCode::OK;
     let is_immutable =

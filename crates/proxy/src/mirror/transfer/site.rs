@@ -12,7 +12,8 @@ use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
 use crate::mirror::visit::any_host::unrewritten_request;
 use crate::request::mirrored::{
-    DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, set_header,
+    DIGEST_HEADER, IMPORTED_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId,
+    set_header,
 };
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
@@ -123,6 +124,20 @@ impl TransferMirror {
     /// Returns the cache key prefix of the mirrored service that `request` targets.
     pub fn root_of(request: &ProxyRequest) -> Option<String> {
         Some(request.mirror_request.as_ref()?.located.root.clone())
+    }
+
+    /// The [key scope](Route::key_scope) of the entry for `request`. Routes never share the files of other hosts than their origin.
+    pub fn scope_of(request: &ProxyRequest) -> String {
+        match &request.mirror_request {
+            Some(step) if step.located.external_url.is_some() => request.route.key_path(),
+            _ => request.route.key_scope(),
+        }
+    }
+
+    /// Marks an entry to store as a replacement for one that the route's credentials have fetched. Unlike an import, it is no longer read
+    /// once the route loses them.
+    pub fn bind_to_credentials(headers: &mut HeaderMap) {
+        headers.insert(IMPORTED_HEADER, HeaderValue::from_static("0"));
     }
 
     /// Checks that no other route shares the cache entry for `request`. Such a route would expose the imported file to its own clients.

@@ -3,6 +3,7 @@
 //! A read leaves copies behind. So these tests take a member away before they read.
 mod access;
 mod operator_life;
+mod readers;
 mod room;
 pub(crate) mod site;
 

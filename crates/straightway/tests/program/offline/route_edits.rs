@@ -137,6 +137,22 @@ fn an_import_follows_its_route_and_reaches_no_other() {
 }
 
 #[test]
+fn a_route_with_credentials_inherits_no_import_of_a_deleted_route_with_a_host() {
+    let services = Services::start();
+    let routes = services.routes();
+    let hub = routes.split_inclusive("ttl = '0s'\n").next().unwrap();
+    let other = format!("{hub}{TEAM_HEADER}");
+    let site = Site::connected(&format!("{hub}host = 'team.example'\n{other}"));
+    import_own_model(&site, &["--route", "team.example/huggingface/"]);
+    // The ledger must know both routes, or it takes the deletion for an edit.
+    site.warm(&services.publish(Hub, "demo").path, KEEP);
+    Puller { host: "team.example", ..site.client() }.found(OWN_FILE).unwrap();
+    assert!(site.get(OWN_FILE).status >= 400);
+    reload(&site, &other, "");
+    assert!(site.get(OWN_FILE).status >= 400, "the other route has inherited it");
+}
+
+#[test]
 fn only_a_route_that_would_share_an_import_hides_it() {
     let (services, first) = start();
     let release = services.publish(Npm, "demo");
