@@ -62,6 +62,13 @@ impl FileTable {
         self.row(path).filter(|row| !row.is_folder)
     }
 
+    /// Returns the table of the paths that `other` lacks.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        let rows = self.rows.iter().filter(|row| other.row(&row.file.path).is_none());
+        Self { rows: rows.cloned().collect() }
+    }
+
     /// Returns the indexes of the pages whose entries are needed to answer `question`.
     pub fn pages_for(&self, question: &HubQuery) -> BTreeSet<usize> {
         self.rows_for(question).into_iter().map(|row| row.source).collect()

@@ -6,12 +6,12 @@ use http::{HeaderValue, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{ArtifactRecord, ServiceEntry, description_in, hub_response};
 use straightway_mirrors::{
-    FileTable, HubQuery, HubRepository, HubRequest, ListingScanner, SortedFiles,
+    FileTable, HubQuery, HubRepository, HubRequest, ListingScanner, SortedFiles, UpstreamLocation,
 };
 
 use super::document_reader::MAX_DESCRIPTION_BYTES;
 pub(super) use super::hub_documents::{OnMissingPage, read_to_vec};
-use super::reader::MirrorReader;
+use super::reader::{MirrorReader, NodePath};
 use super::recorded::RecordReader;
 use super::tables::{ListEnd, ListTable};
 use crate::logged::LoggedResult as _;
@@ -43,6 +43,28 @@ impl MirrorReader<'_> {
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let model = &Box::pin(records.version(&commit)).await?.artifact;
         Some(self.answer_from_record(model, &records.table(model).await?.files, request))
+    }
+
+    /// Answers for the first missing `page` of a commit's list, with all recorded entries that the stored pages before it lack. Only the
+    /// hub can interpret a cursor, so those pages must link to this one.
+    pub(super) async fn rest_of_list(self, page: &NodePath) -> Option<Response<String>> {
+        let list = UpstreamLocation {
+            query: Some("recursive=true".to_owned()),
+            ..page.located.place.clone()
+        };
+        let request = HubRequest::of(self.client_request.preset()?, &list)?;
+        let commit = request.commit()?;
+        let records = RecordReader::load_for_model(self, &request.repository).await?;
+        let model = &records.version(commit).await?.artifact;
+        let recorded = records.table(model).await?;
+        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+        let stored = self.read_list(&request.repository, commit, OnMissingPage::Fail).await;
+        let ListEnd::Missing(missing) = &stored.end else { return None };
+        if self.locate(missing)?.located.target.key != page.located.target.key {
+            return None;
+        }
+        let rest = recorded.files.without(&stored.files);
+        Some(hub_response(model, &rest, &request, self.client_request.route.xet_threshold()))
     }
 
     pub(super) fn answer_from_record(

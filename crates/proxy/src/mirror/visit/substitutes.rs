@@ -13,7 +13,7 @@ use straightway_mirrors::record::ArtifactShape;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{FreshnessClass, HubRequest, Preset, StorageForm};
 
-use super::known::GeneratedFromList;
+use super::known::{GeneratedFromList, to_stale_response};
 use super::{MirrorHandler, MirrorResult, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
@@ -297,6 +297,10 @@ impl MirrorHandler<'_> {
         let records = RecordReader::load(self.reader(), &located.place).await?;
         match (records.kind.shape(), located.resource.form) {
             (ArtifactShape::Model, _) if records.all().is_empty() => None,
+            (ArtifactShape::Model, _) if last_headers.is_none() && self.hub_request().is_none() => {
+                let rest = self.reader().rest_of_list(&self.node_path()).boxed().await?;
+                Some(to_stale_response(self.client_request, rest))
+            }
             (ArtifactShape::Model, _) => self.recorded_model(last_headers).boxed().await,
             (ArtifactShape::Image, _) => self.recorded_image(&records, last_headers).boxed().await,
             (ArtifactShape::Package, StorageForm::Document(_)) => {
