@@ -12,6 +12,7 @@ use http::header::{CACHE_CONTROL, CONTENT_LENGTH, ETAG};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use straightway_caching::Forward;
 use straightway_mirrors::StorageForm;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -333,7 +334,18 @@ impl DryRun for WarmCheck {
             }
             let method = if needs_body { request.method.clone() } else { Method::HEAD };
             let subrequest = Arc::new(request.subrequest(method, headers));
-            self.mirrors.cache.get(&subrequest, Extensions::new).await
+            let cache = &self.mirrors.cache;
+            let purge_count = self.mirrors.bodies.in_flight.purge_count();
+            let response = cache.get(&subrequest, Extensions::new).await?;
+            // Only the owner stores the new answer to a login, so this member's replica of a kept branch may still name the former commit.
+            let etag = CheckedResponse::from_headers(response.head.headers()).etag;
+            if request.is_private() && stored.etag.is_some() && stored.etag != etag {
+                let extensions = Extensions::new();
+                let relayed =
+                    cache.relay(&subrequest, Forward::Stale, purge_count, &extensions).await;
+                return relayed.unwrap_or(Ok(response));
+            }
+            Ok(response)
         })
     }
 
