@@ -19,10 +19,11 @@ use straightway_proxy::{MissedPurgeCause, PeerMember};
 use straightway_testing::Random;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::breakpoint::Breakpoint;
 use super::log::{Event, Log, LogState};
+use crate::world::time::delay;
 
 /// The default of `--copies`.
 pub(crate) const COPIES: usize = 3;
@@ -108,8 +109,7 @@ impl Network {
         let fate = std::mem::take(&mut *self.next_fate.lock());
         let draw = self.random.lock().below(100);
         if draw < 6 && self.is_slow.load(Ordering::Relaxed) {
-            // Pause: the delay is the fault, and the time is simulated.
-            sleep(Duration::from_millis(10 << draw)).await;
+            delay(Duration::from_millis(10 << draw)).await;
         }
         fate
     }

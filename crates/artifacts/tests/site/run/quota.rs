@@ -1,5 +1,4 @@
 //! The step in which the service's quota runs out.
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Run;
@@ -20,8 +19,6 @@ impl Run {
         target: Target,
         quota: Quota,
     ) -> Result<(), Violation> {
-        // Late in a long wait, time passes in steps of many seconds, and each delayed message would take a whole one.
-        self.site.network.is_slow.store(false, Ordering::Relaxed);
         let command = Command::Warm(target, HoldTime::Forever);
         let end = simulated() + WINDOW;
         self.site.service.state().quota = Some((quota, end));

@@ -25,6 +25,9 @@ const FIRST_TICK: Duration = Duration::from_millis(50);
 const TICK_SHARE: u32 = 4;
 const LONGEST_TICK: Duration = Duration::from_secs(20);
 
+/// The simulated time at which the last [`delay`] ends.
+static DELAYED_UNTIL: Mutex<Duration> = Mutex::new(Duration::ZERO);
+
 thread_local! {
     static HAS_SIMULATED_TIMERS: Cell<bool> = const { Cell::new(false) };
 }
@@ -97,7 +100,9 @@ impl Timeline {
             let Some(left) = limit.checked_sub(passed).filter(|left| !left.is_zero()) else {
                 return false;
             };
-            let tick = (passed / TICK_SHARE).clamp(FIRST_TICK, LONGEST_TICK).min(left);
+            let delay_left = DELAYED_UNTIL.lock().checked_sub(wall_clock::simulated());
+            let tick = (passed / TICK_SHARE).min(delay_left.unwrap_or(LONGEST_TICK));
+            let tick = tick.max(FIRST_TICK).min(left);
             self.advance(tick);
             passed += tick;
         }
@@ -212,6 +217,16 @@ impl<T> Task<T> {
         self.has_ended();
         self.output
     }
+}
+
+/// Sleeps, and shortens the steps of [`Timeline::run_until`] meanwhile. Late in a wait, one step would outlast the timeout of a message.
+pub(crate) async fn delay(time: Duration) {
+    {
+        let mut until = DELAYED_UNTIL.lock();
+        *until = (wall_clock::simulated() + time).max(*until);
+    }
+    // Pause: the delay is the fault, and the time is simulated.
+    tokio::time::sleep(time).await;
 }
 
 /// The folders in `/proc` of all threads but this one.
