@@ -1,6 +1,7 @@
 //! Sends the cache's requests to a mirrored service, and normalizes the responses so that ordinary HTTP caching rules apply.
 mod digest;
 mod early;
+mod web_page;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -315,6 +316,7 @@ impl<'a> MirrorFetch<'a> {
             let lookup = PendingLookup { entry: lookup, is_early: needs_lookup };
             self.examine_file(&followed, lookup, &mut stored_headers).await?;
         }
+        self.refuse_web_page(followed.response.status(), &stored_headers).await?;
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
             if let Some(early_download) = early_download {
                 self.hand_over(early_download, &stored_headers);

@@ -258,6 +258,49 @@ fn a_page_in_place_of_a_kept_file_does_not_remove_it() {
     mirror.check("/kept", &[], b"kept");
 }
 
+fn web_page(text: &'static str) -> Reply {
+    Reply::ok(text).with("content-type: text/html; charset=utf-8")
+}
+
+#[test]
+fn a_maintenance_page_neither_hides_nor_replaces_a_kept_index() {
+    for kind in [Kind::Conda, Kind::Npm, Kind::Docker, Kind::GitHub] {
+        let service = Service::start(kind, b"file");
+        let mirror = Mirror::with(&service, ALWAYS_ASKS);
+        let index = service.index();
+        warm(&mirror, &wanted("index", std::slice::from_ref(&index)), &[]);
+        let text = mirror.text(&index, &[]);
+        for reply in [web_page("<h1>Back soon</h1>"), Reply::status(503)] {
+            mirror.wait_until_idle();
+            service.origin.otherwise(move |_| reply.clone());
+            assert_eq!(mirror.text(&index, &[]), text, "{kind:?}");
+        }
+    }
+}
+
+#[test]
+fn a_maintenance_page_hides_no_kept_model() {
+    let service = hub(Kind::HuggingFace);
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    warm(&mirror, &model(), &[]);
+    service.origin.otherwise(|_| web_page("<h1>Back soon</h1>"));
+    mirror.check(&file("main", "weights"), &[], b"file");
+    for path in ["", "/revision/main", "/tree/main"] {
+        let text = mirror.text(&format!("/huggingface{API}{path}"), &[]);
+        assert!(serde_json::from_str::<Value>(&text).is_ok(), "{path}: {text}");
+    }
+}
+
+#[test]
+fn a_kept_index_follows_a_server_that_always_calls_it_html() {
+    let service = Service::start(Kind::Go, b"file");
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    service.origin.otherwise(|_| web_page("v1.0.0"));
+    warm(&mirror, &wanted("index", &[service.index()]), &[]);
+    service.origin.otherwise(|_| web_page("v2.0.0"));
+    wait_until("the new list arrives", || mirror.text(&service.index(), &[]) == "v2.0.0");
+}
+
 #[test]
 fn the_name_of_a_keep_shows_no_signature() {
     let origin = Origin::start();

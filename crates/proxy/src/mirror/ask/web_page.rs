@@ -1,0 +1,68 @@
+//! Treats a maintenance or login page that arrives in place of kept content as an outage.
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
+use straightway_caching::ResponseDirectives;
+use straightway_mirrors::StorageForm;
+
+use super::MirrorFetch;
+use crate::mirror::index::IndexReadError;
+
+const HTML: &str = "text/html";
+/// Maximum number of a URL's keys that are searched for its media type.
+const MAX_KEYS: usize = 32;
+
+impl MirrorFetch<'_> {
+    /// Fails if the response, with these headers to be stored, is a web page that would hide or replace kept content. A client with a
+    /// login gets the page, because a gateway revokes a login in that way.
+    pub(super) async fn refuse_web_page(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> Result<(), IndexReadError> {
+        if status != StatusCode::OK
+            || is_html(headers) != Some(true)
+            || self.mirror_request.credentials.is_some()
+        {
+            return Ok(());
+        }
+        let is_unexpected = match self.mirror_request.form() {
+            StorageForm::Document(_) => !self.mirror_request.resource().accept.contains(HTML),
+            // `examine_file` allows storing only if a digest will tell the file from a page.
+            _ => ResponseDirectives::of(headers, &[]).no_store,
+        };
+        if is_unexpected && Box::pin(self.is_kept_with_other_type()).await {
+            return Err(IndexReadError::Outage(StatusCode::BAD_GATEWAY, HeaderMap::new()));
+        }
+        Ok(())
+    }
+
+    /// Some servers label all files as HTML, so the stored responses show whether this one does. A hub never does.
+    async fn is_kept_with_other_type(&self) -> bool {
+        if let Some(access) = self.hub_access()
+            && access.reader.is_kept_commit(access.request).await
+        {
+            return true;
+        }
+        let store = self.mirrors.store.uncounted();
+        let stem = self.mirror_request.key();
+        if !store.is_kept_anywhere(stem) {
+            return false;
+        }
+        let other_keys = store.sorted_keys(&format!("{stem}#"), MAX_KEYS).await;
+        for key in [stem.to_owned()].into_iter().chain(other_keys) {
+            if let Ok(Some(stored)) = store.reopen(&key).await
+                && stored.head.status() == StatusCode::OK
+                && is_html(stored.head.headers()) == Some(false)
+            {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Returns `None` if the response states no media type.
+fn is_html(headers: &HeaderMap) -> Option<bool> {
+    let media_type = headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?;
+    Some(media_type.trim().eq_ignore_ascii_case(HTML))
+}
