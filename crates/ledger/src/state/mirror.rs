@@ -126,15 +126,25 @@ fn inherited_keys<'a>(
     let is_new_route = |other: &&RouteEndpoints| {
         other.origin == route.origin && find(&|ends| ends == *other).is_none()
     };
-    let is_renamed = addresses().filter(|(_, address)| is_removed_route(&address.ends)).count()
-        == 1
-        && routes.iter().filter(is_new_route).count() == 1;
+    let is_only_new_route = routes.iter().filter(is_new_route).count() == 1;
+    let is_renamed = is_only_new_route
+        && addresses().filter(|(_, address)| is_removed_route(&address.ends)).count() == 1;
     let origin_match = find(&|ends| ends.origin == route.origin);
     let is_origin_unused =
         |ends: &RouteEndpoints| routes.iter().all(|other| other.origin != ends.origin);
+    // A route that returns to its mirror's first origin gets that key prefix in any case. Its address then replaces the recorded one, so
+    // it must take over the key path too.
+    let at_first_origin = || {
+        let (root, addresses) = mirrors.iter().find(|(root, _)| **root == route.origin)?;
+        let [address] = addresses[..] else { return None };
+        let is_vacant = is_origin_unused(&address.ends)
+            && routes.iter().all(|other| other.path != address.ends.path);
+        (is_vacant && is_only_new_route && origin_match.is_none()).then_some((*root, address))
+    };
     let predecessor = find(&|ends| ends == route)
         .or_else(|| find(&is_removed_route).filter(|_| is_renamed))
-        .or_else(|| find(&|ends| ends.path == route.path && is_origin_unused(ends)));
+        .or_else(|| find(&|ends| ends.path == route.path && is_origin_unused(ends)))
+        .or_else(at_first_origin);
     match predecessor {
         Some((root, address)) => (Some(root), Some(address)),
         None => (origin_match.map(|(root, _)| root), None),

@@ -60,6 +60,20 @@ fn path_and_origin_can_change_one_after_the_other() {
 }
 
 #[test]
+fn a_route_that_returns_to_its_first_origin_may_change_its_path_too() {
+    let site = site_at(vec![address("/a", "new")]);
+    for (routes, expected) in [
+        (vec![("/b", HUB)], vec!["/a hub/"]),
+        (vec![("/b", HUB), ("/c", HUB)], vec!["/b hub/", "/c hub/"]),
+    ] {
+        assert_eq!(keys(&site, "huggingface", &routes), expected);
+    }
+    for successor in [("/a", "third"), ("/c", "new")] {
+        assert_eq!(keys(&site, "huggingface", &[("/b", HUB), successor])[1], "/a hub/");
+    }
+}
+
+#[test]
 fn a_route_remembers_the_paths_between_its_first_and_its_present_one() {
     let mut site = site_at(vec![address("/a", HUB)]);
     for (path, expected) in
