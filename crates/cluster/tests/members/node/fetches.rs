@@ -12,13 +12,12 @@ use straightway_testing::{skips_long_test, until};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::support::{Node, all_of, put_on_two, three};
+use super::support::{Node, all_of, begin, on_two_of_three, reader};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_passes_through_a_full_store() {
-    let nodes = three().await;
     let len = 3_000_000;
-    let entry = put_on_two(&nodes, "film", len).await;
+    let (nodes, entry) = on_two_of_three(len).await;
     let other = &nodes[2];
     other.store.fail(Fault::Full(0));
     let (first, second) = tokio::join!(other.cluster.fetch(&entry), other.cluster.fetch(&entry));
@@ -41,6 +40,8 @@ async fn an_object_passes_through_a_full_store() {
         }
         assert_eq!(found, len);
     }
+    // Readers pass on before their failed fetch has ended, and the next reader must not join that.
+    assert!(!reader(other, &entry).await.stored().await);
     assert!(other.store.get(entry.object).is_none());
     // With room it is kept, and a range of an object without holders is refused before any byte is sent.
     other.store.fail(Fault::None);
@@ -57,15 +58,14 @@ async fn a_second_reader_does_not_wait_for_the_first_ones_bytes_to_be_stored() {
     if skips_long_test() {
         return;
     }
-    let nodes = three().await;
     let len = 9_000_000;
-    let entry = put_on_two(&nodes, "film", len).await;
+    let (nodes, entry) = on_two_of_three(len).await;
     let other = &nodes[2];
     other.store.fail(Fault::Held);
-    let mut first = begin(other, &entry).await;
+    let mut first = reader(other, &entry).await;
     // The first stands still, while the second has all bytes and a third begins.
-    assert!(all_of(&mut begin(other, &entry).await).await.expect("bytes") == vec![7; len]);
-    let mut third = begin(other, &entry).await;
+    assert!(all_of(&mut reader(other, &entry).await).await.expect("bytes") == vec![7; len]);
+    let mut third = reader(other, &entry).await;
     let begun = third.next().await.expect("some").expect("bytes");
     assert_eq!(other.store.len(), 0);
     // Once the object is stored, the rest is read from the store.
@@ -79,9 +79,8 @@ async fn a_second_reader_does_not_wait_for_the_first_ones_bytes_to_be_stored() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_with_other_bytes_is_passed_over() {
-    let nodes = three().await;
     let len = 300_000;
-    let entry = put_on_two(&nodes, "film", len).await;
+    let (nodes, entry) = on_two_of_three(len).await;
     let holds = |at: &usize| nodes[*at].store.get(entry.object).is_some();
     let (holders, others): (Vec<_>, Vec<_>) = (0..3).partition(holds);
     assert_eq!((holders.len(), others.len()), (2, 1));
@@ -126,9 +125,8 @@ async fn a_holder_with_other_bytes_is_passed_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_readers_of_ranges_do_not_keep_others_from_theirs() {
-    let nodes = three().await;
     let len = 8_000_000;
-    let entry = put_on_two(&nodes, "film", len).await;
+    let (nodes, entry) = on_two_of_three(len).await;
     let other = &nodes[2];
     // More readers than transfers of both holders. Each reads slowly, like a distant client.
     let (hurry, _) = tokio::sync::watch::channel(false);
@@ -166,15 +164,14 @@ async fn slow_readers_of_ranges_do_not_keep_others_from_theirs() {
     assert_eq!(slow.join_all().await, vec![entry.len; 10]);
 }
 
-/// The third of three members, an object that it lacks and that no other reader requests from it, and a fetch of that object that has
-/// begun and stands still.
-async fn standing_fetch(nodes: &[Node]) -> (&Node, Arc<Entry>, Arriving) {
-    let entry = put_on_two(nodes, "film", 9_000_000).await;
+/// Three members, an object that the third lacks, and its fetch of that object, which has begun and stands still.
+async fn standing_fetch() -> (Vec<Node>, Arc<Entry>, Arriving) {
+    let (nodes, entry) = on_two_of_three(9_000_000).await;
     let other = &nodes[2];
     other.store.fail(Fault::Held);
-    let first = begin(other, &entry).await;
+    let first = reader(other, &entry).await;
     until("its bytes arrive", || other.store.held() > 0).await;
-    (other, entry, first)
+    (nodes, entry, first)
 }
 
 /// The bytes that a reader gets: those that arrive, and the rest from the store once the object is there.
@@ -191,13 +188,6 @@ async fn whole_of(
     Ok(found)
 }
 
-async fn begin(node: &Node, entry: &Arc<Entry>) -> Arriving {
-    match node.cluster.fetch(entry).await {
-        Ok(Fetched::Arriving(arriving)) => arriving,
-        other => panic!("{other:?}"),
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
     /// `MAX_HEDGED_TRANSFERS` in `node/objects/fetch.rs`.
@@ -205,13 +195,13 @@ async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
     if skips_long_test() {
         return;
     }
-    let nodes = three().await;
-    let (other, entry, mut first) = standing_fetch(&nodes).await;
+    let (nodes, entry, mut first) = standing_fetch().await;
+    let other = &nodes[2];
     let passing = Arc::new(AtomicUsize::new(0));
     let released = Arc::new(AtomicBool::new(false));
     let mut readers = JoinSet::new();
     for _ in 0..AT_A_TIME + 6 {
-        let mut arriving = begin(other, &entry).await;
+        let mut arriving = reader(other, &entry).await;
         let passing = passing.clone();
         let released = released.clone();
         readers.spawn(async move {
@@ -245,8 +235,8 @@ async fn a_passage_waits_for_the_fetch_if_no_other_member_has_the_bytes() {
     if skips_long_test() {
         return;
     }
-    let nodes = three().await;
-    let (other, entry, mut first) = standing_fetch(&nodes).await;
+    let (nodes, entry, mut first) = standing_fetch().await;
+    let other = &nodes[2];
     // The first continues with its open transfer.
     let lose = async || {
         for node in &nodes {
@@ -255,7 +245,7 @@ async fn a_passage_waits_for_the_fetch_if_no_other_member_has_the_bytes() {
     };
     let held = nodes[0].store.get(entry.object).expect("held");
     lose().await;
-    let mut second = begin(other, &entry).await;
+    let mut second = reader(other, &entry).await;
     nothing_comes(&mut second).await;
     other.store.fail(Fault::None);
     assert!(all_of(&mut second).await.expect("no error").is_empty());
@@ -265,10 +255,10 @@ async fn a_passage_waits_for_the_fetch_if_no_other_member_has_the_bytes() {
     nodes[0].store.insert(entry.object, held.0, held.1);
     other.store.fail(Fault::Held);
     let before = other.store.held();
-    let mut first = begin(other, &entry).await;
+    let mut first = reader(other, &entry).await;
     until("its bytes arrive", || other.store.held() > before).await;
     lose().await;
-    let mut second = begin(other, &entry).await;
+    let mut second = reader(other, &entry).await;
     nothing_comes(&mut second).await;
     other.store.fail(Fault::Full(0));
     let came = all_of(&mut second).await;
@@ -285,14 +275,15 @@ async fn nothing_comes(arriving: &mut Arriving) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_readers_of_an_object_share_one_transfer() {
-    let nodes = three().await;
     let len = 900_000;
-    let entry = put_on_two(&nodes, "film", len).await;
+    let (nodes, entry) = on_two_of_three(len).await;
     let other = &nodes[2];
     let mut readers: Vec<_> = Vec::new();
+    other.store.fail(Fault::Held);
     for _ in 0..100 {
-        readers.push(begin(other, &entry).await);
+        readers.push(reader(other, &entry).await);
     }
+    other.store.fail(Fault::None);
     // A reader that does not read, and one that leaves, delay no other.
     let mut idle = readers.pop().expect("some");
     drop(readers.pop());

@@ -5,7 +5,7 @@ use straightway_cluster::memory::Fault;
 use straightway_cluster::{JoinRole, ObjectId, ObjectStore, Start};
 use straightway_testing::{PATIENCE, skips_long_test, until};
 
-use super::support::{Node, entry, evict, holders, joined, put, put_on_two, start_with};
+use super::support::{Node, entry, evict, holders, joined, put, start_with, two, with_third};
 
 /// Three members with two objects. `"evicted"` remains on the first alone, `"lost"` on the first and the third.
 async fn with_few_copies(repair_after: Duration) -> (Vec<Node>, [ObjectId; 2]) {
@@ -58,10 +58,11 @@ async fn copies_of_a_removed_member_are_repaired_and_evicted_ones_are_not() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_copies_are_repaired_on_any_member() {
-    let nodes = vec![start_with(Start::First, 2, Duration::from_secs(6)).await];
-    assert!(nodes[0].cluster.ready(PATIENCE).await);
-    let nodes = joined(nodes, 2, Duration::from_secs(6)).await;
-    let object = put_on_two(&nodes, "film", 1000).await.object;
+    let repair_after = Duration::from_secs(6);
+    let nodes = two(repair_after).await;
+    put(&nodes[0], "film", 1000).await.expect("stored");
+    let (nodes, entry) = with_third(nodes, "film", repair_after).await;
+    let object = entry.object;
     let copies =
         |nodes: &[Node]| nodes.iter().filter(|node| node.store.get(object).is_some()).count();
     for at in 0..3 {

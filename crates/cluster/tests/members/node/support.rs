@@ -7,10 +7,13 @@ use bytes::Bytes;
 use straightway_cluster::catalogue::{Condition, Entry};
 use straightway_cluster::memory::{Fault, MemoryStore, NoObserver};
 use straightway_cluster::{
-    Arriving, Cluster, ClusterConfig, ClusterError, Consistency, JoinRole, ObjectId, ObjectInfo,
-    ObjectStore, PutOutcome, RaftId, Start,
+    Arriving, Cluster, ClusterConfig, ClusterError, Consistency, Fetched, JoinRole, ObjectId,
+    ObjectInfo, ObjectStore, PutOutcome, RaftId, Start,
 };
 use straightway_testing::{PATIENCE, quiet_port, until};
+
+/// No member counts as lost during a test.
+pub(crate) const LATE_REPAIR: Duration = Duration::from_hours(1);
 
 pub(crate) struct Node {
     pub(crate) cluster: Cluster,
@@ -19,7 +22,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) async fn start(start: Start) -> Node {
-    start_with(start, 2, Duration::from_hours(1)).await
+    start_with(start, 2, LATE_REPAIR).await
 }
 
 pub(crate) async fn start_with(start: Start, copies: usize, repair_after: Duration) -> Node {
@@ -46,17 +49,29 @@ pub(crate) async fn start_with(start: Start, copies: usize, repair_after: Durati
 pub(crate) async fn three() -> Vec<Node> {
     let nodes = vec![start(Start::First).await];
     assert!(nodes[0].cluster.ready(PATIENCE).await);
-    joined(nodes, 2, Duration::from_hours(1)).await
+    joined(nodes, 2, LATE_REPAIR).await
 }
 
-/// Adds two members to the cluster.
+/// Two voters, so each put is on both.
+pub(crate) async fn two(repair_after: Duration) -> Vec<Node> {
+    let first = start_with(Start::First, 2, repair_after).await;
+    assert!(first.cluster.ready(PATIENCE).await);
+    let ticket = first.cluster.ticket(PATIENCE, JoinRole::Voter).await.expect("a ticket");
+    let second = start_with(Start::Join(Box::new(ticket)), 2, repair_after).await;
+    assert!(second.cluster.ready(PATIENCE).await);
+    first.cluster.add(second.cluster.id()).await.expect("a voter");
+    assert!(first.cluster.ready(PATIENCE).await);
+    vec![first, second]
+}
+
+/// Adds members to the cluster until it has three.
 pub(crate) async fn joined(
     mut nodes: Vec<Node>,
     copies: usize,
     repair_after: Duration,
 ) -> Vec<Node> {
     let ticket = nodes[0].cluster.ticket(PATIENCE, JoinRole::Voter).await.expect("a ticket");
-    for _ in 0..2 {
+    while nodes.len() < 3 {
         let join = Start::Join(Box::new(ticket.clone()));
         nodes.push(start_with(join, copies, repair_after).await);
     }
@@ -84,15 +99,40 @@ pub(crate) async fn entry(node: &Node, key: &str) -> Arc<Entry> {
     found.expect("an object")
 }
 
-/// Puts an object on the first two members. The third has no room, because a copy that takes longer than a second would go there as well.
-pub(crate) async fn put_on_two(nodes: &[Node], key: &str, len: usize) -> Arc<Entry> {
-    nodes[2].store.fail(Fault::Full(0));
-    put(&nodes[0], key, len).await.expect("stored");
-    nodes[2].store.fail(Fault::None);
-    // The third knows the object, too.
+/// Three members, and an object on the first two.
+pub(crate) async fn on_two_of_three(len: usize) -> (Vec<Node>, Arc<Entry>) {
+    let nodes = two(LATE_REPAIR).await;
+    put(&nodes[0], "film", len).await.expect("stored");
+    with_third(nodes, "film", LATE_REPAIR).await
+}
+
+/// Adds a member that knows the object and lacks it. It joins only after the put, because a slow put begins a further copy, which may
+/// arrive at any later time.
+pub(crate) async fn with_third(
+    nodes: Vec<Node>,
+    key: &str,
+    repair_after: Duration,
+) -> (Vec<Node>, Arc<Entry>) {
+    let nodes = joined(nodes, 2, repair_after).await;
     let entry = entry(&nodes[2], key).await;
     assert_eq!(entry.holders.len(), 2);
-    entry
+    (nodes, entry)
+}
+
+/// A reader of a fetch. A fault must keep the store from taking the object, or the fetch may be over before it has this reader.
+pub(crate) async fn reader(node: &Node, entry: &Arc<Entry>) -> Arriving {
+    match node.cluster.fetch(entry).await {
+        Ok(Fetched::Arriving(arriving)) => arriving,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Begins a fetch into a store without a fault, and returns its reader.
+pub(crate) async fn begin(node: &Node, entry: &Arc<Entry>) -> Arriving {
+    node.store.fail(Fault::Held);
+    let arriving = reader(node, entry).await;
+    node.store.fail(Fault::None);
+    arriving
 }
 
 /// Evicts the object.
