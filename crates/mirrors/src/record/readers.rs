@@ -28,6 +28,11 @@ impl FileReaders {
         self.0.is_empty()
     }
 
+    /// Whether clients needed no login in any scope in which the file was imported or kept.
+    pub fn needed_no_login(&self) -> bool {
+        !self.is_unknown() && self.0.iter().all(|(_, audience)| *audience != Audience::Logins)
+    }
+
     /// The audience in `scope`.
     pub fn audience(&self, scope: &str) -> Audience {
         let entry = self.0.iter().find(|(known_scope, _)| known_scope == scope);
