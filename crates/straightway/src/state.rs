@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use client_lists::ClientAllowlist;
+use parking_lot::Mutex;
 use straightway_artifacts::Artifacts;
 use straightway_cluster::Cluster;
 
@@ -74,6 +75,8 @@ pub struct NodeState {
     has_protocols: AtomicBool,
     /// The caching proxy for requests that match a route. Created when the first route with an origin is configured.
     proxy: OnceLock<Arc<Proxy>>,
+    /// The arguments of the last [`Self::set_routes`], because the routes in effect also depend on the tokens.
+    configured_routes: Mutex<(Vec<RouteSettings>, Arc<rustls::ClientConfig>)>,
     /// The handle for requesting a reload of the settings.
     pub(crate) reload_handle: ReloadHandle,
     /// The rate limits for each client, if any.
@@ -152,6 +155,7 @@ impl NodeState {
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),
             proxy: OnceLock::new(),
+            configured_routes: Mutex::new((Vec::new(), origin_tls.clone())),
             reload_handle,
             thread_counters: (0..workers.max(1)).map(|_| ThreadCounters::default()).collect(),
             reuse_grace: OnceLock::new(),
@@ -172,11 +176,14 @@ impl NodeState {
     }
 
     /// Replaces the routing table. `tls` is the client configuration for connections to the routes' origins.
-    pub(crate) fn set_routes(
-        &self,
-        mut routes: Vec<RouteSettings>,
-        tls: &Arc<rustls::ClientConfig>,
-    ) {
+    pub(crate) fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
+        *self.configured_routes.lock() = (routes, tls.clone());
+        self.apply_routes();
+    }
+
+    fn apply_routes(&self) {
+        let (routes, tls) = &*self.configured_routes.lock();
+        let mut routes = routes.clone();
         let has_origins = routes.iter().any(|route| !route.origins.is_empty());
         if !has_origins && self.proxy.get().is_none() {
             return;
@@ -250,6 +257,7 @@ impl NodeState {
     /// authorized continue.
     pub fn swap_tokens(&self, settings: &NodeSettings, extra_settings: &MoreSettings) {
         self.tokens.replace(&Settings::new(settings.clone(), extra_settings.clone()).live.access);
+        self.apply_routes();
     }
 
     /// Returns the current connection limits and timeouts.

@@ -6,13 +6,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha512};
-use straightway_testing::Random;
+use straightway::config::settings::{MoreSettings, RouteSettings, Secret};
+use straightway_testing::{Random, wait_until};
 
 use super::costs::LONG_TTL;
 use super::node::{ALWAYS_ASKS, Mirror, login};
 use crate::origins::service::{ANN, BOB, EVE};
 use crate::origins::{Asked, Origin, Reply};
 use crate::process::Client;
+use crate::support::{TestNode, settings};
 
 /// `app` needs the packages `p00` to `p09`, and each further one is needed by the one whose number is lower by ten.
 const PACKAGES: usize = 30;
@@ -171,6 +173,35 @@ fn nothing_is_fetched_ahead_where_a_client_may_read_only_a_part_of_the_mirror() 
             mirror.text(&format!("/npm{}", document(number)), &fields);
         }
         assert_eq!(requests(&registry, document), expected, "{private} {paths}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn swapped_tokens_decide_again_whether_to_fetch_ahead() {
+    for (before, after, expected) in
+        [("/other/", "/npm/p2", FIRST), ("/npm/p2", "/other/", PACKAGES)]
+    {
+        let registry = Origin::answering(reply);
+        let node = TestNode::start_more(|settings, more| {
+            settings.token = Some(Secret::new("secret"));
+            let npm = straightway_mirrors::find_preset("npm").unwrap();
+            more.routes
+                .extend(RouteSettings::for_mirror(npm, vec![registry.url().parse().unwrap()]));
+            more.private.extend(before.parse());
+        })
+        .await;
+        let mut more = MoreSettings::default();
+        more.private.extend(after.parse());
+        node.node().state().swap_tokens(&settings(&tempfile::tempdir().unwrap()), &more);
+        let get = |address, path: &str| Client::connect(address).unwrap().get(path).unwrap();
+        for path in ["/app".to_owned()].into_iter().chain((0..FIRST).map(document)) {
+            assert_eq!(get(node.address(), &format!("/npm{path}")).status, 200);
+            wait_until("the node is idle", || {
+                get(node.admin(), "/api/stats").json()["routes"]["background_tasks"] == 0
+            });
+        }
+        assert_eq!(requests(&registry, document), expected, "{after}");
+        node.stop().await;
     }
 }
 
