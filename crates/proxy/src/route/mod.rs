@@ -89,7 +89,7 @@ const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 pub struct Routes {
     all: Vec<Arc<Route>>,
     /// A unique ID for this routing table. The per-thread response caches use it to tell routing tables apart.
-    pub table_id: u64,
+    pub(crate) table_id: u64,
     /// The maximum number of leading path bytes that can affect route selection.
     max_prefix_len: usize,
     /// Whether any route or origin has a path prefix or pattern. Only then must request paths be checked for ambiguity.

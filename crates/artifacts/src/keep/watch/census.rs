@@ -1,11 +1,13 @@
 //! Scans the kept files that this node is responsible for, to find those that no member has any more, or that clients do not get.
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use straightway_ledger::{Action, Command, File, ItemId, Text};
+use straightway_ledger::{Action, Command, File, Item, ItemId, Ledger, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StoreError;
+use tokio::time::Instant;
 
 use crate::cluster::LedgerSyncState;
 use crate::fault::KeepFault;
@@ -15,6 +17,29 @@ use crate::keep::stored::{StoredStem, locate_file, stored_stems};
 use crate::keep::trial::{ClientTrials, TrialFailure};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
+
+/// The time after which a scan reports what it has found so far, and may pause.
+const STEP_TIME: Duration = Duration::from_secs(2);
+
+/// A scan for lost files, which proceeds in steps, in the order of the items.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct LossScan {
+    pub(super) items: ItemSelection,
+    /// The items that are requested as by a client even if they have lost nothing.
+    pub(super) to_try: ItemSelection,
+    /// The last item of the previous step.
+    pub(super) after: Option<ItemId>,
+    /// The time that the previous steps have taken.
+    pub(super) took: Duration,
+}
+
+/// The result of one step of a [`LossScan`].
+#[derive(Debug, Default)]
+pub(super) struct ScanStep {
+    pub(super) damaged: BTreeMap<ItemId, ItemDamage>,
+    /// The step's last item, or `None` if the scan has ended.
+    pub(super) last: Option<ItemId>,
+}
 
 /// The missing files of one kept ledger item (a version or a set of paths).
 #[derive(Debug, Default, PartialEq)]
@@ -43,21 +68,38 @@ impl ItemDamage {
     }
 }
 
-/// Scans the kept `items` for lost files, and returns the damaged items. Those with losses, and those in `to_try`, are requested
-/// as by a client. Returns `None` if this member is out of date, or its disk is stalled.
+/// Adds the versions that an edit of another one can hide or reveal. An own model takes their name, and a removed version leaves them its
+/// tags.
+pub(super) fn with_affected_versions(ledger: &Ledger, mut edited: ItemSelection) -> ItemSelection {
+    let ItemSelection::Only(ids) = &edited else { return edited };
+    let causes: BTreeSet<_> = ids
+        .iter()
+        .filter(|id| ledger.item(id).is_none_or(Item::is_own))
+        .filter_map(|id| Some((id.repository()?, ledger.item(id).is_none())))
+        .collect();
+    let affected = causes.into_iter().flat_map(|(repository, is_removal)| {
+        ledger.versions(repository).filter(move |(_, item)| is_removal || !item.is_own())
+    });
+    let affected = affected.map(|(id, _)| id.clone()).collect();
+    edited.add(ItemSelection::Only(affected));
+    edited
+}
+
+/// Takes the next step of `scan`. Returns `None` if this member is out of date, or its disk is stalled.
 pub(super) async fn scan_for_damage(
     keeps: &Keeps,
-    items: &ItemSelection,
-    to_try: &ItemSelection,
-) -> Result<Option<BTreeMap<ItemId, ItemDamage>>, StoreError> {
+    scan: &LossScan,
+) -> Result<Option<ScanStep>, StoreError> {
+    let LossScan { items, to_try, after, .. } = scan;
+    let started_at = Instant::now();
     let is_in_doubt = keeps.responses.missed_purge_count().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
         return Ok(None);
     }
     let routes = keeps.routes();
-    let mut damaged_items = BTreeMap::new();
+    let mut step = ScanStep::default();
     let mut new_tags = NewTags::new();
-    let mut next_item = keeps.next_held_item(items, None);
+    let mut next_item = keeps.next_held_item(items, after.as_ref());
     let mut trials = ClientTrials::default();
     while let Some(item) = next_item {
         let mut damage = damage_of(keeps, &routes, &item, &mut new_tags).await?;
@@ -78,11 +120,15 @@ pub(super) async fn scan_for_damage(
             }
         }
         if has_losses || damage.fault.is_some() {
-            damaged_items.insert(item.id, damage);
+            step.damaged.insert(item.id.clone(), damage);
+        }
+        if next_item.is_some() && started_at.elapsed() >= STEP_TIME {
+            step.last = Some(item.id);
+            break;
         }
     }
     record_tags(keeps, new_tags).await;
-    Ok(Some(damaged_items))
+    Ok(Some(step))
 }
 
 async fn damage_of(
@@ -99,8 +145,13 @@ async fn damage_of(
         });
     }
     let mut lost_stems = Vec::new();
+    let mut unrouted_files = Vec::new();
+    let is_unrouted = |file: &&File| {
+        !file.url.is_empty() && keeps.owns(&file.key) && locate_file(routes, file).is_none()
+    };
     let responses = &keeps.responses;
     for files in item.files.chunks(MAX_CONCURRENT_READS) {
+        unrouted_files.extend(files.iter().filter(is_unrouted).cloned());
         let parts: Vec<_> = files
             .iter()
             .flat_map(stored_stems)
@@ -130,16 +181,13 @@ async fn damage_of(
     if keeps.cluster().is_some() {
         lost_stems = keeps.lost_everywhere(lost_stems).await;
     }
-    let is_unrouted = |file: &&File| {
-        !file.url.is_empty() && keeps.owns(&file.key) && locate_file(routes, file).is_none()
-    };
     Ok(ItemDamage {
         name: item.name.clone(),
         lost_files: lost_stems
             .into_iter()
             .map(|stored_stem| (stored_stem.file.clone(), stored_stem.is_blob))
             .collect(),
-        unrouted_files: item.files.iter().filter(is_unrouted).cloned().collect(),
+        unrouted_files,
         ..ItemDamage::default()
     })
 }

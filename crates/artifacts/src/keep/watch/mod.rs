@@ -17,12 +17,14 @@ mod plan;
 mod refetch;
 mod report;
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use straightway_cluster::timer::next_check;
+use straightway_proxy::Routes;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJob, WatchPlan};
@@ -32,18 +34,28 @@ use super::service::Keeps;
 /// How often a cluster member looks for due checks and repairs of kept files while it is idle or keeps nothing.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Counts the routing tables that the node has had.
+#[derive(Default)]
+struct ReloadCounter {
+    routes: Weak<Routes>,
+    count: u64,
+}
+
 /// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.
 pub(crate) async fn watch(keeps: &Keeps) {
     let ledger_copy = &keeps.ledger.copy;
+    let mut reloads = ReloadCounter::default();
     let mut plan = WatchPlan::new(
         Instant::now(),
-        read_inputs(keeps),
+        read_inputs(keeps, &mut reloads),
         keeps.storage().disks.was_always_single_disk(),
     );
     let mut jobs = FuturesUnordered::new();
     let mut refetch_handle = None::<AbortHandle>;
     loop {
-        plan.observe(Instant::now(), read_inputs(keeps), ledger_copy.take_edited());
+        let edited = ledger_copy.take_edited();
+        let edited = census::with_affected_versions(&ledger_copy.read(), edited);
+        plan.observe(Instant::now(), read_inputs(keeps, &mut reloads), edited);
         if let Some(refetch_handle) = refetch_handle.take_if(|_| plan.should_cancel_refetch()) {
             refetch_handle.abort();
         }
@@ -81,12 +93,12 @@ pub(crate) async fn watch(keeps: &Keeps) {
 async fn run_job(keeps: &Keeps, job: WatchJob) -> JobOutcome {
     let started_at = Instant::now();
     match job {
-        WatchJob::LossScan { items, to_try } => {
-            let damaged = census::scan_for_damage(keeps, &items, &to_try)
+        WatchJob::LossScan(scan) => {
+            let step = census::scan_for_damage(keeps, &scan)
                 .await
                 .inspect_err(|error| tracing::debug!(%error, "the scan for lost files failed"))
                 .unwrap_or_default();
-            JobOutcome::LossScan { items, damaged, took: started_at.elapsed() }
+            JobOutcome::LossScan { scan, step, took: started_at.elapsed() }
         }
         WatchJob::Refetch(id, damage, attempts) => {
             JobOutcome::Refetch(id, refetch::attempt(keeps, &damage, attempts).await)
@@ -127,7 +139,12 @@ async fn run_job(keeps: &Keeps, job: WatchJob) -> JobOutcome {
     }
 }
 
-fn read_inputs(keeps: &Keeps) -> WatchInputs {
+fn read_inputs(keeps: &Keeps, reloads: &mut ReloadCounter) -> WatchInputs {
+    if let Some(proxy) = keeps.proxy() {
+        let routes = Arc::downgrade(&proxy.routes.load_full());
+        reloads.count += u64::from(!routes.ptr_eq(&reloads.routes));
+        reloads.routes = routes;
+    }
     let ledger_copy = &keeps.ledger.copy;
     let disks = &keeps.storage().disks;
     let stats = disks.stats();
@@ -138,13 +155,15 @@ fn read_inputs(keeps: &Keeps) -> WatchInputs {
     let conditions = SiteConditions {
         disk_mask: disks.active_mask(),
         fault_count: stats.checksum_failures + stats.io_errors,
-        routes_id: keeps.proxy().map(|proxy| proxy.routes.load().table_id),
+        reload_count: reloads.count,
         reachable_members,
         voters: replicator.map(|replicator| replicator.voters()).unwrap_or_default(),
     };
     let ledger_version = (ledger_copy.read().last_change_number(), ledger_copy.revision.count());
+    let has_leases = !ledger_copy.read().leases().is_empty();
     WatchInputs {
         conditions,
+        has_leases,
         ledger_version,
         store_count: stats.stores,
         shortage_count: replicator.map_or(0, |replicator| replicator.shortages().len()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use straightway_ledger::ItemId;
 use tokio::time::Instant;
 
-use super::census::ItemDamage;
+use super::census::{ItemDamage, LossScan, ScanStep};
 use super::refetch::RefetchAttempts;
 use crate::cluster::ReplicationPassReport;
 use crate::keep::scrub::MAX_ROUND_TIME;
@@ -21,6 +21,8 @@ const MIN_PASS_DELAY: Duration = Duration::from_millis(500);
 const MIN_PERIODIC_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits periodic scans and replication passes to `1 / WORK_TIME_DIVISOR` of the elapsed time.
 const WORK_TIME_DIVISOR: u32 = 100;
+/// While a command runs, a scan pauses after each step for this multiple of its time.
+const COMMAND_PAUSE_FACTOR: u32 = 3;
 /// Estimated time per damaged item to build the health report.
 const REPORT_TIME_PER_ITEM: Duration = Duration::from_micros(10);
 /// How often a member asks the other members for their lists of lost files.
@@ -40,6 +42,7 @@ const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(15);
 
 /// The node's current state, from which the background checks and repairs of kept files are scheduled. Collecting it needs no I/O.
 #[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct WatchInputs {
     pub(super) conditions: SiteConditions,
     /// A pair of counters that changes whenever the ledger does.
@@ -51,6 +54,8 @@ pub(super) struct WatchInputs {
     pub(super) protects_any: bool,
     /// Whether a command is currently requesting replication passes and waiting for their results.
     pub(super) is_polled: bool,
+    /// Whether a command is storing files.
+    pub(super) has_leases: bool,
 }
 
 /// The state of the disks, routes and cluster members. A change to this state can affect the availability of any kept file, so it triggers
@@ -60,8 +65,7 @@ pub(super) struct SiteConditions {
     /// A number that changes whenever a disk is added or removed.
     pub(super) disk_mask: u64,
     pub(super) fault_count: u64,
-    /// A number that changes with each reload. `None` if the node has no routes.
-    pub(super) routes_id: Option<u64>,
+    pub(super) reload_count: u64,
     /// The IDs of the reachable members. `None` if the node is standalone, or may itself be partitioned.
     pub(super) reachable_members: Option<Vec<u64>>,
     pub(super) voters: Vec<Voter>,
@@ -70,7 +74,7 @@ pub(super) struct SiteConditions {
 /// A background job for monitoring or repairing kept files. At most one job of each variant runs at a time.
 #[derive(Debug, PartialEq)]
 pub(super) enum WatchJob {
-    LossScan { items: ItemSelection, to_try: ItemSelection },
+    LossScan(LossScan),
     Refetch(ItemId, Arc<ItemDamage>, RefetchAttempts),
     Replicate,
     PollMembers,
@@ -81,10 +85,10 @@ pub(super) enum WatchJob {
 /// The result of a finished or cancelled [`WatchJob`].
 #[derive(Debug)]
 pub(super) enum JobOutcome {
-    /// A scan for lost files has finished. `damaged` is `None` if the cache or the cluster could not be queried.
+    /// A step of a scan for lost files has finished. `step` is `None` if the cache or the cluster could not be queried.
     LossScan {
-        items: ItemSelection,
-        damaged: Option<BTreeMap<ItemId, ItemDamage>>,
+        scan: LossScan,
+        step: Option<ScanStep>,
         took: Duration,
     },
     Refetch(ItemId, RefetchAttempts),
@@ -112,8 +116,8 @@ pub(super) struct WatchPlan {
     items_to_scan: ItemSelection,
     /// The items that the next scan also requests as a client would. Time alone adds none, so that an idle node stays idle.
     items_to_try: ItemSelection,
-    /// Those of the running scan.
-    items_on_trial: ItemSelection,
+    /// The scan that is between two steps. It ends before the next one begins, so that frequent changes keep no item from its turn.
+    paused_scan: Option<LossScan>,
     /// Whether the cache has stored objects since the last scan for lost files. If so, a lost file may have been stored again, so the next
     /// scan rechecks the ledger items that were incomplete.
     has_new_stores: bool,
@@ -173,7 +177,7 @@ impl WatchPlan {
             scan_schedule: due_now,
             items_to_scan: ItemSelection::All,
             items_to_try: ItemSelection::All,
-            items_on_trial: ItemSelection::default(),
+            paused_scan: None,
             has_new_stores: false,
             damaged_items: BTreeMap::new(),
             retry_queue: BTreeSet::new(),
@@ -230,7 +234,7 @@ impl WatchPlan {
             self.last_change_at = now;
             self.poll_schedule.latest = self.poll_schedule.latest.min(now + MEMBER_POLL_INTERVAL);
         }
-        if previous_inputs.conditions.routes_id != self.inputs.conditions.routes_id {
+        if previous_inputs.conditions.reload_count != self.inputs.conditions.reload_count {
             self.items_to_try = ItemSelection::All;
         }
         if has_new_conditions {
@@ -266,31 +270,7 @@ impl WatchPlan {
     /// Returns the jobs to start now, and marks them as running.
     pub(super) fn start_due_jobs(&mut self, now: Instant) -> Vec<WatchJob> {
         let WatchInputs { is_member, protects_any, is_polled, .. } = self.inputs;
-        let mut jobs = Vec::new();
-        if protects_any && now >= self.scan_schedule.latest && self.scan_schedule.earliest.is_some()
-        {
-            self.items_to_scan = ItemSelection::All;
-        }
-        if self.scan_schedule.earliest.is_some_and(|earliest| now >= earliest)
-            && std::mem::take(&mut self.has_new_stores)
-        {
-            let incomplete_items =
-                self.damaged_items.iter().filter(|(_, repair)| !repair.damage.is_complete);
-            self.items_to_scan
-                .add(ItemSelection::Only(incomplete_items.map(|(id, _)| id.clone()).collect()));
-        }
-        let is_triggered = !self.items_to_scan.is_empty();
-        if (protects_any || !self.damaged_items.is_empty())
-            && is_triggered
-            && self.scan_schedule.begin_if_due(now, true)
-        {
-            let items = std::mem::take(&mut self.items_to_scan);
-            let mut to_try = std::mem::take(&mut self.items_to_try);
-            self.items_on_trial = to_try.clone();
-            let damaged_ids = self.damaged_items.keys().filter(|id| items.contains(id));
-            to_try.add(ItemSelection::Only(damaged_ids.cloned().collect()));
-            jobs.push(WatchJob::LossScan { items, to_try });
-        }
+        let mut jobs = Vec::from_iter(self.begin_scan_step(now).map(WatchJob::LossScan));
         jobs.extend(self.begin_refetch(now));
         // A change triggers no replication pass while an operator's command requests its own passes (`is_polled`), because that would
         // duplicate their work.
@@ -307,7 +287,9 @@ impl WatchPlan {
             jobs.push(WatchJob::Scrub);
         }
         let disk_mask = Some(self.inputs.conditions.disk_mask);
-        let is_scan_done = self.scan_schedule.earliest.is_some() && self.items_to_scan.is_empty();
+        let is_scan_done = self.scan_schedule.earliest.is_some()
+            && self.paused_scan.is_none()
+            && self.items_to_scan.is_empty();
         if is_scan_done
             && self.cleaned_disk_mask != disk_mask
             && !std::mem::replace(&mut self.is_cleaning_up, true)
@@ -321,8 +303,8 @@ impl WatchPlan {
     /// Records the outcome of a job. Returns whether the health report must be updated.
     pub(super) fn finish(&mut self, now: Instant, outcome: JobOutcome) -> bool {
         match outcome {
-            JobOutcome::LossScan { items, damaged, took } => {
-                return self.finish_loss_scan(now, items, damaged, took);
+            JobOutcome::LossScan { scan, step, took } => {
+                return self.finish_scan_step(now, scan, step, took);
             }
             JobOutcome::Refetch(id, attempts) => {
                 self.running_refetch = None;
@@ -393,29 +375,76 @@ impl WatchPlan {
         None
     }
 
-    fn finish_loss_scan(
+    fn begin_scan_step(&mut self, now: Instant) -> Option<LossScan> {
+        let is_due = now >= self.scan_schedule.earliest?;
+        let scan = if self.paused_scan.is_some() {
+            self.paused_scan.take_if(|_| is_due)?
+        } else if is_due || self.items_to_try == ItemSelection::All {
+            // A reload ends the pause, because the operator waits for its effect.
+            self.next_scan(now)?
+        } else {
+            return None;
+        };
+        self.scan_schedule.earliest = None;
+        Some(scan)
+    }
+
+    fn next_scan(&mut self, now: Instant) -> Option<LossScan> {
+        if self.inputs.protects_any && now >= self.scan_schedule.latest {
+            self.items_to_scan = ItemSelection::All;
+        }
+        if std::mem::take(&mut self.has_new_stores) {
+            let incomplete_items =
+                self.damaged_items.iter().filter(|(_, repair)| !repair.damage.is_complete);
+            self.items_to_scan
+                .add(ItemSelection::Only(incomplete_items.map(|(id, _)| id.clone()).collect()));
+        }
+        if self.items_to_scan.is_empty()
+            || !self.inputs.protects_any && self.damaged_items.is_empty()
+        {
+            return None;
+        }
+        let items = std::mem::take(&mut self.items_to_scan);
+        let mut to_try = std::mem::take(&mut self.items_to_try);
+        let damaged_ids = self.damaged_items.keys().filter(|id| items.contains(id));
+        to_try.add(ItemSelection::Only(damaged_ids.cloned().collect()));
+        Some(LossScan { items, to_try, ..LossScan::default() })
+    }
+
+    fn finish_scan_step(
         &mut self,
         now: Instant,
-        scanned_items: ItemSelection,
-        damaged_items: Option<BTreeMap<ItemId, ItemDamage>>,
+        mut scan: LossScan,
+        step: Option<ScanStep>,
         elapsed: Duration,
     ) -> bool {
         let cost = elapsed
             + REPORT_TIME_PER_ITEM * u32::try_from(self.damaged_items.len()).unwrap_or(u32::MAX);
-        self.scan_schedule.earliest =
-            Some(now + (cost * 9).clamp(POLL_INTERVAL, MIN_PERIODIC_INTERVAL.max(cost)));
-        let Some(damaged_items) = damaged_items else {
-            self.items_to_try.add(std::mem::take(&mut self.items_on_trial));
-            self.items_to_scan.add(scanned_items);
+        let pause_after =
+            |cost: Duration| (cost * 9).clamp(POLL_INTERVAL, MIN_PERIODIC_INTERVAL.max(cost));
+        let Some(ScanStep { damaged, last }) = step else {
+            self.scan_schedule.earliest = Some(now + pause_after(cost));
+            self.paused_scan = Some(scan);
             return false;
         };
-        if scanned_items == ItemSelection::All {
-            self.scan_schedule.latest =
-                now + MIN_PERIODIC_INTERVAL.max(elapsed * WORK_TIME_DIVISOR);
-        }
-        self.damaged_items
-            .retain(|id, _| !scanned_items.contains(id) || damaged_items.contains_key(id));
-        for (id, damage) in damaged_items {
+        self.damaged_items.retain(|id, _| {
+            let is_in_step =
+                Some(id) > scan.after.as_ref() && last.as_ref().is_none_or(|last| id <= last);
+            !is_in_step || !scan.items.contains(id) || damaged.contains_key(id)
+        });
+        scan.took += cost;
+        let pause = if last.is_some() {
+            self.paused_scan = Some(LossScan { after: last, ..scan });
+            if self.inputs.has_leases { cost * COMMAND_PAUSE_FACTOR } else { Duration::ZERO }
+        } else {
+            if scan.items == ItemSelection::All {
+                self.scan_schedule.latest =
+                    now + MIN_PERIODIC_INTERVAL.max(scan.took * WORK_TIME_DIVISOR);
+            }
+            pause_after(scan.took)
+        };
+        self.scan_schedule.earliest = Some(now + pause);
+        for (id, damage) in damaged {
             let retry_state =
                 self.damaged_items.remove(&id).map(|repair| (repair.attempts, repair.next_attempt));
             let (attempts, next_attempt) = retry_state.unwrap_or((RefetchAttempts::default(), now));
@@ -437,157 +466,4 @@ impl Schedule {
 }
 
 #[cfg(test)]
-mod tests {
-    use straightway_ledger::File;
-
-    use super::*;
-
-    fn id(name: &str) -> ItemId {
-        ItemId::Paths(name.into())
-    }
-
-    fn only(name: &str) -> ItemSelection {
-        ItemSelection::Only([id(name)].into())
-    }
-
-    fn scan(items: ItemSelection) -> WatchJob {
-        WatchJob::LossScan { to_try: items.clone(), items }
-    }
-
-    fn keeping() -> WatchInputs {
-        WatchInputs { protects_any: true, ..WatchInputs::default() }
-    }
-
-    /// A single node whose first census has found that these items lack a file.
-    fn after_census(now: Instant, damaged: &[&str]) -> WatchPlan {
-        let mut plan = WatchPlan::new(now, keeping(), true);
-        assert_eq!(plan.start_due_jobs(now), [scan(ItemSelection::All)]);
-        let damage = |name: &&str| {
-            (
-                id(name),
-                ItemDamage { lost_files: vec![(File::default(), false)], ..ItemDamage::default() },
-            )
-        };
-        let damaged = Some(damaged.iter().map(damage).collect());
-        assert!(plan.finish(
-            now,
-            JobOutcome::LossScan { items: ItemSelection::All, damaged, took: Duration::ZERO }
-        ));
-        plan
-    }
-
-    #[test]
-    fn an_idle_member_calls_the_others_less_often_the_more_they_are() {
-        for (members, is_changing, expected) in
-            [(5, false, (60, 18)), (24, false, (10, 3)), (24, true, (60, 180))]
-        {
-            let start = Instant::now();
-            let mut seen = WatchInputs { is_member: true, ..keeping() };
-            seen.conditions.reachable_members = Some((0..members).collect());
-            let mut plan = WatchPlan::new(start, seen.clone(), true);
-            let mut questions = 0;
-            let mut passes = 0;
-            for second in 0..180 {
-                let now = start + MIN_PERIODIC_INTERVAL + Duration::from_secs(second);
-                seen.ledger_version.0 += u64::from(is_changing);
-                plan.observe(now, seen.clone(), ItemSelection::default());
-                let jobs = plan.start_due_jobs(now);
-                if jobs.contains(&WatchJob::PollMembers) {
-                    questions += 1;
-                    plan.finish(now, JobOutcome::PollMembers);
-                }
-                if jobs.contains(&WatchJob::Replicate) {
-                    passes += 1;
-                    let report = ReplicationPassReport::default();
-                    plan.finish(now, JobOutcome::Replicate { report, listing: Duration::ZERO });
-                }
-            }
-            assert_eq!((questions, passes), expected, "{members} members");
-        }
-    }
-
-    #[test]
-    fn a_census_covers_only_what_may_have_changed() {
-        let now = Instant::now();
-        let faulty = SiteConditions { fault_count: 1, ..SiteConditions::default() };
-        let periodic =
-            WatchJob::LossScan { items: ItemSelection::All, to_try: ItemSelection::default() };
-        for (after, seen, edited, covered) in [
-            (POLL_INTERVAL, keeping(), ItemSelection::default(), None),
-            (
-                POLL_INTERVAL,
-                WatchInputs { store_count: 1, ..keeping() },
-                ItemSelection::default(),
-                None,
-            ),
-            (POLL_INTERVAL, keeping(), only("a"), Some(scan(only("a")))),
-            (
-                POLL_INTERVAL,
-                WatchInputs { conditions: faulty, ..keeping() },
-                only("a"),
-                Some(WatchJob::LossScan { items: ItemSelection::All, to_try: only("a") }),
-            ),
-            (MIN_PERIODIC_INTERVAL, keeping(), ItemSelection::default(), Some(periodic)),
-        ] {
-            let mut plan = after_census(now, &[]);
-            plan.observe(now + after, seen, edited);
-            assert_eq!(plan.start_due_jobs(now + after), Vec::from_iter(covered));
-        }
-    }
-
-    #[test]
-    fn a_refetch_delays_no_census_and_ends_with_a_change_of_its_item() {
-        let now = Instant::now();
-        let mut plan = after_census(now, &["a", "b"]);
-        assert!(
-            matches!(&plan.start_due_jobs(now)[..], [WatchJob::Refetch(item, ..)] if *item == id("a"))
-        );
-        plan.observe(now + POLL_INTERVAL, keeping(), only("c"));
-        assert_eq!(
-            (plan.start_due_jobs(now + POLL_INTERVAL), plan.should_cancel_refetch()),
-            (vec![scan(only("c"))], false)
-        );
-        plan.observe(now + POLL_INTERVAL, keeping(), only("a"));
-        assert!(plan.should_cancel_refetch());
-    }
-
-    #[test]
-    fn the_scrubber_begins_soon_after_a_start_and_then_hourly_or_after_a_failure() {
-        let mut now = Instant::now();
-        let mut plan = after_census(now, &[]);
-        let minute = Duration::from_mins(1);
-        for (pause, listing, took) in [
-            (FIRST_SCRUB_DELAY, None, minute),
-            (FIRST_SCRUB_DELAY, None, minute),
-            (2 * FIRST_SCRUB_DELAY, Some(POLL_INTERVAL), minute),
-            (59 * minute, Some(minute), 61 * minute),
-            (39 * minute, None, minute),
-        ] {
-            now += pause;
-            assert!(
-                !plan.start_due_jobs(now - POLL_INTERVAL).contains(&WatchJob::Scrub),
-                "before {pause:?}"
-            );
-            assert!(plan.start_due_jobs(now).contains(&WatchJob::Scrub), "after {pause:?}");
-            plan.finish(now, JobOutcome::Scrub { listing, took });
-        }
-    }
-
-    #[test]
-    fn the_pause_between_failed_refetches_doubles() {
-        let mut now = Instant::now();
-        let mut plan = after_census(now, &["a"]);
-        for count in 1..4 {
-            assert!(plan.begin_refetch(now).is_some());
-            plan.finish(
-                now,
-                JobOutcome::Refetch(
-                    id("a"),
-                    RefetchAttempts { count, has_failed: true, has_warned: true },
-                ),
-            );
-            now += INITIAL_BACKOFF * (1 << (count - 1));
-            assert_eq!(plan.begin_refetch(now - POLL_INTERVAL), None);
-        }
-    }
-}
+mod tests;
