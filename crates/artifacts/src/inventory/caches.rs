@@ -60,16 +60,20 @@ impl SiteCaches {
         &self,
         request: &CacheQuery,
     ) -> Result<Vec<CacheQueryResponse>, InventoryError> {
-        let Some(cluster) = self.cluster.as_deref() else {
+        let Some(cluster) = self.cluster.clone() else {
             return Ok(vec![self.local.run_query(request)?]);
         };
         let mut missing_members = self.missing_members.borrow_mut();
         let mut members = cluster.members();
         members.retain(|member| missing_members.iter().all(|other| other.id != *member));
-        let calls =
-            members.into_iter().map(|member| query_member(cluster, member, request, self.timeout));
+        let request = request.clone();
+        let timeout = self.timeout;
+        let answers = block_on_task(async move {
+            let query = |member| query_member(&*cluster, member, &request, timeout);
+            join_all(members.into_iter().map(query)).await
+        });
         let mut responses = Vec::new();
-        for response in Handle::current().block_on(join_all(calls)) {
+        for response in answers.ok_or(InventoryError::Unreadable)? {
             match response {
                 Ok(response) => responses.push(response),
                 Err(member) => missing_members.push(member),
@@ -82,6 +86,14 @@ impl SiteCaches {
             None => Ok(responses),
         }
     }
+}
+
+/// Waits for `work` on a blocking thread. Returns `None` if the node stops, which cancels a task, whereas a timer on this thread would
+/// panic.
+pub(crate) fn block_on_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    Handle::current().block_on(tokio::spawn(work)).ok()
 }
 
 async fn query_member(

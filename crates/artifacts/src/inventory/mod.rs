@@ -29,7 +29,7 @@ mod tags;
 pub(crate) use aliases::AliasSearch;
 pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, Attachment, MissingReason};
 pub use caches::MissingMember;
-pub(crate) use caches::SiteCaches;
+pub(crate) use caches::{SiteCaches, block_on_task};
 pub use kept::{Holdings, KeptResponse, KeptVersion};
 pub use removal::{RecordRemoval, RemovalPlan};
 pub(crate) use service::LastPulls;

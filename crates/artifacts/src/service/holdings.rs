@@ -6,10 +6,9 @@ use std::sync::Arc;
 use straightway_ledger::ItemId;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::RepositoryRecords;
-use tokio::runtime::Handle;
 
 use crate::fault::KeepFault;
-use crate::inventory::{Artifact, Holdings, KeptVersion};
+use crate::inventory::{Artifact, Holdings, KeptVersion, block_on_task};
 use crate::keep::{ClientTrials, Keeps, KeptVersions, TrialFailure, versions_of};
 
 pub(super) struct NodeHoldings {
@@ -69,10 +68,10 @@ impl Holdings for NodeHoldings {
             let keeps = self.keeps.clone();
             let absent_keys = absent_keys.to_vec();
             let mut trials = self.trials.take();
-            // A stop of the node cancels a task, whereas a timer on this thread would panic.
-            let task =
-                tokio::spawn(async move { (trials.run(&keeps, &id, &absent_keys).await, trials) });
-            let (result, trials) = Handle::current().block_on(task).ok()?;
+            let (result, trials) =
+                block_on_task(
+                    async move { (trials.run(&keeps, &id, &absent_keys).await, trials) },
+                )?;
             self.trials.replace(trials);
             match result {
                 Err(TrialFailure::Fault(fault)) => Some(fault),

@@ -28,6 +28,8 @@ use crate::certificate::ServedCertificate;
 const CALL_PREFIX: &[u8] = b"call ";
 /// Maximum size of the JSON line that starts a bulk transfer response.
 const MAX_LINE_BYTES: usize = 256 << 20;
+/// A longer response is parsed on another thread, because it would delay the other tasks.
+const MAX_INLINE_BYTES: usize = 1 << 20;
 
 /// Sends `call` to `member` and returns its response. The member may run this release or the previous one.
 pub(super) async fn call(
@@ -62,7 +64,13 @@ where
     match send([CALL_PREFIX, &encode(call)?].concat().into()).await {
         Ok(first_part) => {
             let json = parts::reassemble(first_part, send).await?;
-            MemberAnswer::from_json(&json).map_err(|error| unreadable(&error))
+            let is_short = json.len() <= MAX_INLINE_BYTES;
+            let parse = move || MemberAnswer::from_json(&json).map_err(|error| unreadable(&error));
+            if is_short {
+                parse()
+            } else {
+                tokio::task::spawn_blocking(parse).await.map_err(|_| "this node is stopping")?
+            }
         }
         Err(CallError(reason)) if reason.contains(previous::UNKNOWN_REQUEST_MESSAGE) => {
             previous::exchange(call, send).await
