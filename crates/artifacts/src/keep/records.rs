@@ -18,6 +18,8 @@ const VERSION_BYTES: usize = 1024;
 const FILE_BYTES: usize = 400;
 /// Estimated memory use of parsed JSON, in bytes per byte of JSON text.
 const MEMORY_PER_JSON_BYTE: usize = 10;
+/// Shorter records are parsed faster than another thread wakes up.
+const MAX_INLINE_BYTES: usize = 8 << 10;
 
 #[derive(Debug)]
 pub(crate) struct RecordCache {
@@ -60,12 +62,18 @@ impl RecordCache {
             }
         };
         let items = self.items(name)?;
-        let parsing = self.ledger.runtime.spawn_blocking(move || {
+        let is_short =
+            items.iter().map(RepositoryItems::record_bytes).sum::<usize>() <= MAX_INLINE_BYTES;
+        let parse_and_weigh = move || {
             let records = parse(&items, generation);
             let bytes = records.versions.iter().map(weight).sum::<usize>() as u64;
             (records, bytes.clamp(1, MAX_CACHED_BYTES / 2))
-        });
-        let (records, bytes) = parsing.await.ok()?;
+        };
+        let (records, bytes) = if is_short {
+            parse_and_weigh()
+        } else {
+            self.ledger.runtime.spawn_blocking(parse_and_weigh).await.ok()?
+        };
         drop(guard.insert((records.clone(), bytes)));
         Some(records)
     }

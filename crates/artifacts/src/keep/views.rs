@@ -201,6 +201,10 @@ impl RepositoryItems {
         Self { root: repository.mirror.root.clone(), versions: versions.into_values().collect() }
     }
 
+    pub(super) fn record_bytes(&self) -> usize {
+        self.versions.iter().map(|(item, _)| item.record_bytes()).sum()
+    }
+
     /// Deserializes the artifact records of all versions of the repository.
     pub(super) fn records(&self) -> impl Iterator<Item = StoredRecord> {
         self.versions.iter().flat_map(move |(item, tags)| {
