@@ -17,6 +17,7 @@ use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 use crate::mirror::former;
 use crate::mirror::reader::{MirrorReader, NodePath};
+use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -317,7 +318,8 @@ impl MirrorHandler<'_> {
         false
     }
 
-    /// Returns the paths under which a file may be cached, one for each of [`NameKeys::revisions`].
+    /// Returns the paths under which a file may be cached: at [`NameKeys::revisions`], and at the recorded commits, whose entries may all
+    /// be on other members.
     async fn candidate_paths(
         &self,
         hub_request: &HubRequest,
@@ -326,7 +328,13 @@ impl MirrorHandler<'_> {
         let HubQuery::File(file) = &hub_request.question else { return Vec::new() };
         let reader = self.reader();
         let Some(names) = NameKeys::new(reader, &hub_request.repository) else { return Vec::new() };
-        let revisions = names.revisions(&self.mirrors.store, commit).await;
+        let mut revisions = names.revisions(&self.mirrors.store, commit).await;
+        let records = Box::pin(RecordReader::load_for_model(reader, &hub_request.repository)).await;
+        for record in records.iter().flat_map(RecordReader::all).take(MAX_TRIES) {
+            if !revisions.contains(&record.artifact.version) {
+                revisions.push(record.artifact.version.clone());
+            }
+        }
         let files_path = hub_request.repository.files_path();
         revisions
             .iter()
