@@ -23,11 +23,11 @@ pub enum KeepFault {
     /// An own model has taken its name.
     #[error("an own model of that name hides it; remove one of them with rm")]
     OwnName,
-    /// An import has listed this file, but the version does not have it.
+    /// Its record lists this file, but its keep does not have it.
     #[error(
         "it lacks {0}, which was purged or was not in its bundle; import a complete bundle with --keep, or run warm --keep"
     )]
-    NotImported(String),
+    LacksFile(String),
     /// The request for this path of a file or list fails.
     #[error("clients do not get {0} without the service; {REMEDY}")]
     Path(String),

@@ -1,6 +1,6 @@
 //! `verify`: checks each replica of the selected artifacts, repairs damage where possible, and checks the repairs. It does not change the
 //! ledger.
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -123,7 +123,7 @@ impl Verification {
                 self.artifact_report(before, current_versions.get(id), !missing_members.is_empty())
             };
             let mut artifacts: Vec<_> = self.selected_versions.iter().map(judge).collect();
-            artifacts.extend(self.unrouted_reports());
+            self.report_unrouted(&mut artifacts);
             let is_sound = artifacts.iter().all(|artifact| artifact.state.is_intact())
                 && ledger.as_ref().is_none_or(|ledger| ledger.state.is_intact());
             Ok(VerifyReport { sound: is_sound, artifacts, missing_members, ledger })
@@ -161,23 +161,27 @@ impl Verification {
         Ok(tried)
     }
 
-    /// Reports the kept versions below the given prefixes that no mirror lists, because their route is gone.
-    fn unrouted_reports(&self) -> Vec<VerifiedArtifact> {
-        let listed: HashSet<_> = self.selected_versions.keys().map(|(name, _)| name).collect();
-        let mut losses = self.artifacts.keeps.losses();
-        losses.retain(|loss| {
-            let mut prefixes = self.names.iter().filter(|name| name.ends_with([':', '/', '-']));
-            loss.is_unrouted
-                && !listed.contains(&loss.name)
-                && prefixes.any(|prefix| loss.name.starts_with(prefix))
+    /// Names the cause for the kept versions whose route is gone, and adds those below the given prefixes that no mirror lists.
+    fn report_unrouted(&self, reports: &mut Vec<VerifiedArtifact>) {
+        let losses = self.artifacts.keeps.losses().into_iter();
+        let mut names: BTreeSet<_> =
+            losses.filter(|loss| loss.is_unrouted).map(|loss| loss.name).collect();
+        let advice = || Some(KeepFault::Unrouted.to_string());
+        for report in &mut *reports {
+            if names.remove(&report.name) && report.state == CheckState::Missing {
+                report.advice = advice();
+            }
+        }
+        names.retain(|name| {
+            let mut prefixes = self.names.iter().filter(|input| input.ends_with([':', '/', '-']));
+            prefixes.any(|prefix| name.starts_with(prefix))
         });
-        let reports = losses.into_iter().map(|loss| VerifiedArtifact {
-            name: loss.name,
+        reports.extend(names.into_iter().map(|name| VerifiedArtifact {
+            name,
             state: CheckState::Missing,
-            advice: Some(KeepFault::Unrouted.to_string()),
+            advice: advice(),
             files: Vec::new(),
-        });
-        reports.collect()
+        }));
     }
 
     /// Returns the stems (key prefixes) in `versions` that have not passed a check yet, each with its size in bytes.

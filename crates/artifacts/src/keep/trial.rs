@@ -1,24 +1,20 @@
 //! [`ClientTrials`]: decides for health, `ls` and `verify` whether clients get a kept version, by making their requests.
-//!
-//! The callers know which responses are absent, so a trial takes only those and a sample of the others.
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{File, FileRole, ItemId, Text};
 use straightway_mirrors::record::{ArtifactShape, RecordReason, StoredRecord};
 use straightway_mirrors::{ArtifactName, HubRepository};
-use straightway_proxy::Route;
 use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary, TrialOutcome};
+use straightway_proxy::{RepositoryRecords, Route};
 
 use super::service::Keeps;
 use super::stored::locate_file;
 use crate::fault::KeepFault;
 
-/// Maximum number of an item's stored files that are tried. Settings affect the files of a version alike.
-const MAX_SAMPLES: usize = 64;
-/// Maximum number of commits that are searched for a lost proof. A mirror searches more, because it also has the unkept ones.
-const MAX_OTHER_COMMITS: usize = 4;
+/// Maximum number of recorded commits that are searched for a lost proof. A mirror searches as many.
+const MAX_OTHER_COMMITS: usize = 32;
 /// How often a failing trial is made while commands change the ledger.
 const MAX_ATTEMPTS: usize = 3;
 
@@ -40,13 +36,17 @@ struct ItemTrial<'a> {
     keeps: &'a Keeps,
     id: &'a ItemId,
     files: &'a [File],
-    /// The [`file_name`] of each response that the caller has not found.
-    absent_names: HashSet<&'a str>,
+    /// The [`file_name`] of each response that the caller has not found, with all files of that name.
+    absent_names: HashMap<&'a str, Vec<&'a File>>,
+    /// The revisions at which a mirror looks for a lost name entry.
+    other_revisions: Vec<Text>,
     served_stem: &'a mut String,
     is_recorded: bool,
     is_own: bool,
     /// Whether a file has passed only because a login or another member has it.
     relies_on_proof: bool,
+    /// The [`file_name`] of each file that was kept for clients without a login. Read from the records on first use.
+    open_names: Option<HashSet<String>>,
 }
 
 impl From<KeepFault> for TrialFailure {
@@ -84,6 +84,7 @@ impl ClientTrials {
         absent_keys: &[String],
     ) -> Result<(), TrialFailure> {
         let files: Vec<_>;
+        let documents: Vec<_>;
         let mut trial = {
             let ledger = keeps.ledger.read();
             let Some(item) = ledger.item(id).filter(|item| item.is_held()) else { return Ok(()) };
@@ -91,23 +92,33 @@ impl ClientTrials {
                 return Err(KeepFault::OwnName.into());
             }
             files = item.files().filter(|file| !file.stored.is_empty()).cloned().collect();
+            documents =
+                item.files().filter(|file| file.role == FileRole::Document).cloned().collect();
             ItemTrial {
                 keeps,
                 id,
                 files: &files,
-                absent_names: absent_keys.iter().map(|key| file_name(key)).collect(),
+                absent_names: group_by_name(&files, absent_keys),
+                other_revisions: vec![Text::from("main")],
                 served_stem: &mut self.served_stem,
                 is_recorded: item.is_recorded(),
                 is_own: item.is_own(),
                 relies_on_proof: false,
+                open_names: None,
             }
         };
         let route = trial.try_files().await?;
+        // Lists and tags are requested at the route of the files, but another route may have taken their paths.
+        let routes = keeps.routes();
+        if documents.iter().any(|file| !file.url.is_empty() && locate_file(&routes, file).is_none())
+        {
+            return Err(KeepFault::Unrouted.into());
+        }
         trial.try_records(route).await
     }
 }
 
-impl ItemTrial<'_> {
+impl<'a> ItemTrial<'a> {
     /// Returns the route of the files, if any is stored.
     async fn try_files(&mut self) -> Result<Option<Arc<Route>>, TrialFailure> {
         let routes = self.keeps.routes();
@@ -116,9 +127,18 @@ impl ItemTrial<'_> {
             self.is_recorded && self.files.iter().any(|file| file.role == FileRole::Distinct);
         let is_later_page = |url: &str| url.contains("cursor=");
         let lacks_first_page =
-            self.absent_names.iter().any(|key| key.contains("/tree/") && !is_later_page(key));
+            self.absent_names.keys().any(|key| key.contains("/tree/") && !is_later_page(key));
+        let (stored, absent) = self.stored_and_absent_files();
+        // Only the version's list tells that another commit has the same file, and a record lists it only while a file is left.
+        let has_list = !lacks_first_page
+            && (!stored.is_empty() || self.files.iter().any(|file| file.key.contains("/tree/")));
+        if has_list && !absent.is_empty() {
+            self.add_other_commits();
+        }
+        let lacks_file = absent.iter().any(|file| file.role != FileRole::Document);
         let mut route = None;
-        for file in choose_files(self.files, &self.absent_names) {
+        for file in stored.into_iter().chain(absent) {
+            tokio::task::consume_budget().await;
             let (host, url_path) = file.host_and_path();
             let Some(path) = locate_file(&routes, file) else {
                 return Err(TrialFailure::Fault(match routes.choose(host, url_path) {
@@ -128,10 +148,12 @@ impl ItemTrial<'_> {
                 }));
             };
             route.get_or_insert_with(|| path.route().clone());
-            let is_absent = self.absent_names.contains(file_name(&file.key));
+            let is_absent = self.absent_names.contains_key(file_name(&file.key));
             let is_needless = if file.role == FileRole::Document {
-                // A record stands in for documents, but a stored first page of a list still links to the next one.
-                self.is_recorded && (lacks_first_page || !is_later_page(url_path))
+                // A record stands in for documents, but a stored first page of a list still links to the next one. The record
+                // answers for that page too, for clients who have its files.
+                let is_proved = self.relies_on_proof && !lacks_file;
+                self.is_recorded && (is_proved || lacks_first_page || !is_later_page(url_path))
             } else {
                 path.is_by_branch_or_tag()
                     && self.id.repository().is_some()
@@ -142,7 +164,9 @@ impl ItemTrial<'_> {
             }
             let may_be_proved = match self.request(&path).await? {
                 TrialOutcome::Served => continue,
-                TrialOutcome::MayNeedLogin => !self.is_own,
+                TrialOutcome::MayNeedLogin => {
+                    !self.is_own && !self.needed_no_login(path.route(), file).await
+                }
                 TrialOutcome::Elsewhere => true,
                 _ => is_absent && self.has_login_at_branch(file).await?,
             };
@@ -154,36 +178,89 @@ impl ItemTrial<'_> {
         Ok(route)
     }
 
-    /// The entries of `file` by its commit and by its branches. A mirror also looks at other revisions, where only a digest tells that
-    /// the file is the same.
+    /// Returns the files that were stored with their bodies and are still there, and the absent files and documents.
+    fn stored_and_absent_files(&self) -> (Vec<&'a File>, Vec<&'a File>) {
+        let stored_names = names_with_bodies(self.files);
+        let (absent, mut stored): (Vec<_>, Vec<_>) = self
+            .files
+            .iter()
+            .partition(|file| self.absent_names.contains_key(file_name(&file.key)));
+        stored.retain(|file| {
+            file.role != FileRole::Document
+                && file.stored.name
+                && !file.url.is_empty()
+                && stored_names.contains(file_name(&file.key))
+        });
+        (stored, absent)
+    }
+
+    /// The entries of an absent `file` by its commit and by its branches. A mirror also looks at other revisions, where only a digest
+    /// tells that the file is the same.
     fn spellings(&self, file: &File) -> Vec<File> {
         let name = file_name(&file.key);
-        let others = self.other_revisions().into_iter().filter_map(|revision| {
+        let others = self.other_revisions.iter().filter_map(|revision| {
             let respell = |url: &str| {
                 let (repository, _) = url.split_once("/resolve/")?;
                 Some(Text::from(format!("{repository}/resolve/{revision}/{name}")))
             };
             Some(File { key: respell(&file.key)?, url: respell(&file.url)?, ..File::default() })
         });
-        let kept = self
-            .files
-            .iter()
-            .filter(|other| other.bytes == file.bytes && file_name(&other.key) == name);
+        let namesakes = self.absent_names.get(name).into_iter().flatten().copied();
+        let kept = namesakes.filter(|other| other.bytes == file.bytes);
         kept.cloned().chain(others.filter(|_| file.blob.is_some())).collect()
     }
 
-    /// Returns `main`, and on a single node the first other commits. A member finds only those in its own cache, so they prove nothing.
-    fn other_revisions(&self) -> Vec<Text> {
-        let mut revisions = vec![Text::from("main")];
-        if let Some(repository) = self.id.repository().filter(|_| self.keeps.cluster().is_none()) {
-            let ledger = self.keeps.ledger.read();
-            let versions = ledger.versions(repository).take(MAX_OTHER_COMMITS);
-            revisions.extend(versions.filter_map(|(id, _)| match id {
+    fn add_other_commits(&mut self) {
+        // An own model is read only at its own paths.
+        let Some(repository) = self.id.repository().filter(|_| !self.is_own) else { return };
+        let ledger = self.keeps.ledger.read();
+        let recorded = ledger.versions(repository).filter(|(_, item)| item.is_recorded());
+        self.other_revisions.extend(recorded.take(MAX_OTHER_COMMITS).filter_map(
+            |(id, _)| match id {
                 ItemId::Version(_, commit) if id != self.id => Some(commit.clone()),
                 _ => None,
-            }));
+            },
+        ));
+    }
+
+    /// Whether clients could read `file` without a login when it was kept, so that a login's proof is not enough.
+    async fn needed_no_login(&mut self, route: &Arc<Route>, file: &File) -> bool {
+        if self.open_names.is_none() {
+            let records = self.load_records(route).await.unwrap_or_default();
+            let mut names = HashSet::new();
+            for record in &records.versions {
+                if !self.is_described_by(record) {
+                    continue;
+                }
+                for file in &record.artifact.files {
+                    tokio::task::consume_budget().await;
+                    if file.readers.needed_no_login() {
+                        let paths = record.artifact.candidate_paths(file);
+                        let paths =
+                            paths.iter().filter_map(|path| KeepablePath::relative_to(route, path));
+                        names.extend(paths.map(|path| file_name(&path.stem()).to_owned()));
+                    }
+                }
+            }
+            self.open_names = Some(names);
         }
-        revisions
+        self.open_names.as_ref().is_some_and(|names| names.contains(file_name(&file.key)))
+    }
+
+    /// Loads the records of all versions of the item's repository.
+    async fn load_records(&self, route: &Route) -> Option<Arc<RepositoryRecords>> {
+        let name = ArtifactName {
+            kind: route.preset()?,
+            repository: self.id.repository()?.name.to_string(),
+            version: None,
+            is_beginning: false,
+        };
+        self.keeps.records.get(&name).await
+    }
+
+    fn is_described_by(&self, record: &StoredRecord) -> bool {
+        let ItemId::Version(repository, version) = self.id else { return false };
+        *record.artifact.version == **version && *record.root == *repository.mirror.root
     }
 
     /// Whether a login has a proof for another spelling of `file`, which stands in for a lost one.
@@ -219,24 +296,18 @@ impl ItemTrial<'_> {
     }
 
     async fn try_records(&mut self, route: Option<Arc<Route>>) -> Result<(), TrialFailure> {
-        let (ItemId::Version(repository, version), Some(route)) = (self.id, route) else {
+        let (ItemId::Version(..), Some(route)) = (self.id, route) else {
             return Ok(());
         };
         let Some(kind) = route.preset() else { return Ok(()) };
-        let name = ArtifactName {
-            kind,
-            repository: repository.name.to_string(),
-            version: None,
-            is_beginning: false,
-        };
-        let records = self.keeps.records.get(&name).await.unwrap_or_default();
+        let records = self.load_records(&route).await.unwrap_or_default();
         let tags: Vec<_> = self.keeps.ledger.read().tags_at(self.id).cloned().collect();
         for record in &records.versions {
-            let StoredRecord { artifact, root, reason, .. } = record;
-            if *artifact.version != **version || **root != *repository.mirror.root {
+            let artifact = &record.artifact;
+            if !self.is_described_by(record) {
                 continue;
             }
-            if *reason == RecordReason::Imported && kind.has_blobs() {
+            if kind.has_blobs() {
                 self.try_unkept_files(&route, record).await?;
             }
             if kind.is_hub() && self.lists_by_tags(&route, &artifact.repository, &tags).await? {
@@ -280,13 +351,14 @@ impl ItemTrial<'_> {
         Ok(true)
     }
 
-    /// Tries the files that the version needs, but that no command has stored.
+    /// Tries the files that the version needs, but that no command has stored, or that a purge has taken.
     async fn try_unkept_files(
         &self,
         route: &Arc<Route>,
         record: &StoredRecord,
     ) -> Result<(), TrialFailure> {
         let stored_names = names_with_bodies(self.files);
+        let mut unkept_files = Vec::new();
         for file in &record.artifact.files {
             tokio::task::consume_budget().await;
             if file.is_omitted || stored_names.contains(file.name.as_str()) {
@@ -296,17 +368,27 @@ impl ItemTrial<'_> {
             else {
                 continue;
             };
-            let stem = path.stem();
-            if stored_names.contains(file_name(&stem))
-                || self.request(&path).await? == TrialOutcome::Served
-            {
+            if !stored_names.contains(file_name(&path.stem())) {
+                unkept_files.push((file, path));
+            }
+        }
+        // The record of a warmed image also lists the platforms that only clients have pulled, and does not tell their layers apart.
+        if record.reason != RecordReason::Imported
+            && record.artifact.kind.shape() == ArtifactShape::Image
+            && unkept_files.iter().any(|(file, _)| file.name.starts_with("manifests/"))
+        {
+            return Ok(());
+        }
+        for (file, path) in unkept_files {
+            if self.request(&path).await? == TrialOutcome::Served {
                 continue;
             }
+            let stem = path.stem();
             let body_stem = path.blob_key(Some(&file.digest.to_string())).unwrap_or(stem.clone());
             let contents = self.keeps.contents(&[stem, body_stem]).await;
             if !matches!(&contents[..], [name, body] if name.is_reachable_by_url() && body.part == Completeness::Body)
             {
-                return Err(KeepFault::NotImported(file.name.clone()).into());
+                return Err(KeepFault::LacksFile(file.name.clone()).into());
             }
         }
         Ok(())
@@ -359,19 +441,15 @@ impl ItemTrial<'_> {
     }
 }
 
-/// Returns an even sample of the files that were stored with their bodies, and then all absent files and documents.
-fn choose_files<'a>(files: &'a [File], absent_names: &HashSet<&str>) -> Vec<&'a File> {
-    let stored_names = names_with_bodies(files);
-    let (absent, mut others): (Vec<_>, Vec<_>) =
-        files.iter().partition(|file| absent_names.contains(file_name(&file.key)));
-    others.retain(|file| {
-        file.role != FileRole::Document
-            && file.stored.name
-            && !file.url.is_empty()
-            && stored_names.contains(file_name(&file.key))
-    });
-    let step = others.len().div_ceil(MAX_SAMPLES).max(1);
-    others.into_iter().step_by(step).chain(absent).collect()
+/// Maps the [`file_name`] of each key to the files of that name.
+fn group_by_name<'a>(files: &'a [File], keys: &'a [String]) -> HashMap<&'a str, Vec<&'a File>> {
+    let mut groups: HashMap<_, _> = keys.iter().map(|key| (file_name(key), Vec::new())).collect();
+    for file in files {
+        if let Some(group) = groups.get_mut(file_name(&file.key)) {
+            group.push(file);
+        }
+    }
+    groups
 }
 
 fn names_with_bodies(files: &[File]) -> HashSet<&str> {

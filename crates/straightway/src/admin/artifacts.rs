@@ -30,8 +30,6 @@ use crate::state::NodeState;
 const DEFAULT_LIMIT: usize = 1000;
 /// Maximum number of rows in a response. A row takes about 500 bytes.
 pub(crate) const MAX_LIMIT: usize = 100_000;
-/// The number of rows that a list requests as a client would. For further ones, it relies on the same requests of health.
-const MAX_TRIALS: usize = 200;
 
 pub(super) async fn answer(
     node: &Arc<NodeState>,
@@ -96,12 +94,14 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
             inventory.for_each_artifact(&name, |mut artifact| {
                 if search.is_empty() || matches_search(&artifact, &search) {
                     list.total += 1;
-                    if list.total <= limit.min(MAX_TRIALS) {
+                    if list.total <= limit {
                         inventory.try_as_client(&mut artifact);
+                        list.artifacts.push(ArtifactRow::from_artifact(
+                            artifact,
+                            includes_files,
+                            &kept_versions,
+                        ));
                     }
-                    list.artifacts.extend((list.total <= limit).then(|| {
-                        ArtifactRow::from_artifact(artifact, includes_files, &kept_versions)
-                    }));
                 }
             })?;
         }

@@ -7,6 +7,7 @@ use straightway_artifacts::keep::messages::{KeepLoss, ReplicaShortage};
 use straightway_artifacts::{DAMAGED_LEDGER, KeepFault, UnexpectedLedger};
 use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
 
 use super::cache_watch::{STALLED_MESSAGE, loss_message};
@@ -294,8 +295,15 @@ impl Health {
                 format!("{name} is kept, but {}", KeepFault::Unrouted)
             } else {
                 let files = count_with_noun(files, "kept file");
+                let has_bundles =
+                    name.split_once(':').is_some_and(|(kind, _)| RecordKind::of(kind).is_some());
+                let repair = if has_bundles {
+                    "run straightway import --repair with its bundle or folder, "
+                } else {
+                    ""
+                };
                 format!(
-                    "{name} has lost {files}; bring back a disk or member that is away, run straightway import --repair with its bundle or folder, or warm it again"
+                    "{name} has lost {files}; bring back a disk or member that is away, {repair}or warm it again"
                 )
             };
             self.add(HealthStatus::Degraded, ReasonKind::Keep, name, &text);

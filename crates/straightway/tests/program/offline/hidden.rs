@@ -1,10 +1,12 @@
 //! Health, `ls` and `verify` name each kept version that clients do not get, also if all its files are stored.
 use std::fs;
 
+use serde_json::json;
 use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::wait_until;
 
 use super::{KEEP, rows, second_site, start, warm_each};
+use crate::origins::kinds::sha256;
 use crate::origins::releases::{Release, Services, Source};
 use crate::origins::site::Site;
 
@@ -133,6 +135,189 @@ fn a_package_that_is_kept_by_its_path_is_listed_as_kept() {
         let kept = releases.map(|release| rows(&site, &release.versioned())[0]["kept"] == true);
         assert_eq!(kept, [true, false]);
     }
+}
+
+#[test]
+fn export_says_that_a_package_without_its_page_is_kept_by_its_path() {
+    let registry = Origin::unrecorded(|asked| {
+        if asked.target.contains("/-/") { Reply::ok("tarball") } else { Reply::status(404) }
+    });
+    let site = Site::connected(&route_to("npm", &registry));
+    site.run(&["warm", "--keep", "forever", "/npm/demo/-/demo-1.0.0.tgz"]);
+    assert_eq!(rows(&site, "npm:demo")[0]["kept"], true);
+    let refusal =
+        String::from_utf8(site.try_run(&["export", "npm:demo", "-o", "-"]).stderr).unwrap();
+    assert!(refusal.contains("kept only by its path"), "{refusal}");
+}
+
+#[test]
+fn a_version_is_named_while_an_own_model_has_its_name() {
+    let (services, mut site) = start();
+    let release = services.publish(Source::Hub, "demo");
+    site.warm(&release.artifact(), KEEP);
+    // Health has tried the version once the node is ready.
+    site.restart();
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("config.json"), "{}").unwrap();
+    site.run(&[
+        "import",
+        folder.path().to_str().unwrap(),
+        "--as",
+        &release.artifact(),
+        "--keep",
+        "forever",
+    ]);
+    let cause = "an own model of that name hides it";
+    assert_verify_fails(&site, &release.versioned(), cause);
+    wait_until("health names it", || reasons(&site).concat().contains(cause));
+    site.run(&["rm", &format!("{}@main", release.artifact())]);
+    wait_until("health is ok", || reasons(&site).is_empty());
+}
+
+#[test]
+fn one_hidden_file_among_many_is_named() {
+    const MODEL: &str = "huggingface:org/many";
+    let commit = "c".repeat(40);
+    let version = format!("{MODEL}@{commit}");
+    let hub = Origin::unrecorded(move |asked| {
+        if asked.target.contains("/resolve/") {
+            let name = asked.target.rsplit('/').next().unwrap();
+            return Reply::ok(name.to_owned())
+                .with(format!("etag: \"{}\"", sha256(name.as_bytes())))
+                .with(format!("x-repo-commit: {commit}"));
+        }
+        let entries = (10..80).map(|number: u8| {
+            let name = number.to_string();
+            let lfs = json!({ "oid": sha256(name.as_bytes()) });
+            json!({ "type": "file", "path": name, "oid": commit, "size": 2, "lfs": lfs })
+        });
+        let document = if asked.target.contains("/tree/") {
+            entries.collect()
+        } else {
+            json!({ "sha": commit })
+        };
+        Reply::ok(document.to_string()).with("content-type: application/json")
+    });
+    let route = route_to("huggingface", &hub);
+    let site = Site::connected(&route);
+    site.warm(&version, &["--keep", "forever", "--exclude", "77"]);
+    let login = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&login, "user:secret").unwrap();
+    reload(&site, &format!("{route}credentials_file = '{}'\n", login.path().display()));
+    site.warm(&version, &["--keep", "forever", "--include", "77"]);
+    reload(&site, &route);
+    assert_eq!(rows(&site, MODEL)[0]["complete"], false);
+    assert_verify_fails(&site, MODEL, "credentials_file");
+    wait_until("health names it", || reasons(&site).concat().contains("credentials_file"));
+}
+
+#[test]
+fn ls_does_not_wait_for_health_in_any_of_its_rows() {
+    let cache = tempfile::tempdir().unwrap();
+    for number in 100..310 {
+        let model = cache.path().join(format!("models--org--m{number}"));
+        let snapshot = model.join(format!("snapshots/{number:040}"));
+        let blob = model.join("blobs").join(sha256(b"weights"));
+        fs::create_dir_all(&snapshot).unwrap();
+        fs::create_dir_all(model.join("blobs")).unwrap();
+        fs::write(&blob, "weights").unwrap();
+        std::os::unix::fs::symlink(blob, snapshot.join("weights")).unwrap();
+    }
+    let (services, site) = start();
+    site.run(&["import", cache.path().to_str().unwrap(), "--publish", "--keep", "forever"]);
+    reload(&site, &routes_with(&services, "deny = '*309'"));
+    let rows = rows(&site, "huggingface:");
+    assert_eq!(rows.iter().position(|row| row["complete"] == false), Some(209));
+}
+
+#[test]
+fn a_warmed_version_is_named_after_the_purge_of_a_file() {
+    for source in [Source::Hub, Source::Registry] {
+        let (services, site) = start();
+        let release = services.publish(source, "demo");
+        site.warm(&release.versioned(), KEEP);
+        let row: serde_json::Value =
+            serde_json::from_str(&site.run(&["stat", "--json", &release.versioned()])).unwrap();
+        site.run(&["purge", row["files"][0]["path"].as_str().unwrap()]);
+        assert_named(&site, &[release], "was purged");
+    }
+}
+
+#[test]
+fn health_advises_no_import_for_a_lost_path() {
+    let origin = Origin::unrecorded(|_| Reply::ok("the only copy"));
+    let mut site = Site::connected(&route_to("npm", &origin));
+    site.run(&["warm", "--keep", "forever", "/npm/demo/-/demo-1.0.0.tgz"]);
+    site.go_offline();
+    site.restart_with_cache(|bytes| {
+        while let Some(start) = memchr::memmem::find(bytes, b"the only copy") {
+            bytes[start] ^= 1;
+        }
+    });
+    site.try_run(&["verify", "npm:"]);
+    wait_until("health names it", || reasons(&site).concat().contains("has lost"));
+    assert!(!reasons(&site).concat().contains("import"));
+}
+
+#[test]
+fn verify_names_the_route_of_a_file_whose_host_is_no_longer_allowed() {
+    let files = Origin::unrecorded(|_| Reply::ok("wheel"));
+    let wheel = "demo-1.0-py3-none-any.whl";
+    let page =
+        format!("<a href=\"{}/{wheel}#sha256={}\">{wheel}</a>", files.url(), sha256(b"wheel"));
+    let index =
+        Origin::unrecorded(move |_| Reply::ok(page.clone()).with("content-type: text/html"));
+    let route = route_to("pypi", &index);
+    let host = files.url().replace("http://", "");
+    let site = Site::connected(&format!("{route}allow_hosts = ['{host}']\n"));
+    site.warm("pypi:demo==1.0", KEEP);
+    reload(&site, &format!("{route}allow_hosts = []\n"));
+    wait_until("health names it", || !reasons(&site).is_empty());
+    assert_verify_fails(&site, "pypi:", "no route leads");
+}
+
+#[test]
+fn a_version_is_named_if_another_route_takes_its_list() {
+    let (services, site) = start();
+    let release = services.publish(Source::Hub, "demo");
+    site.warm(&release.artifact(), KEEP);
+    let other = Origin::unrecorded(|_| Reply::status(503));
+    let route = format!("[[route]]\npath = '/huggingface/api/'\norigin = '{}'\n", other.url());
+    reload(&site, &(route + &services.routes()));
+    assert_named(&site, &[release], "no route leads");
+}
+
+#[test]
+fn a_lost_key_of_a_route_is_not_taken_for_a_login() {
+    let wheel = "demo-1.0-py3-none-any.whl";
+    let files = Origin::unrecorded(|_| Reply::ok("wheel").with("etag: \"1\""));
+    let page = format!("<a href=\"{}/{wheel}#sha256={}\">a</a>", files.url(), sha256(b"wheel"));
+    let index =
+        Origin::unrecorded(move |_| Reply::ok(page.clone()).with("content-type: text/html"));
+    let host = files.url().replace("http://", "");
+    let route = format!("{}allow_hosts = ['{host}']\n", route_to("pypi", &index));
+    let routes = |setting: &str| format!("{route}{setting}\n{route}path = '/second/'\n{setting}\n");
+    let site = Site::connected(&routes(""));
+    site.warm("pypi:demo==1.0", KEEP);
+    reload(&site, &routes("host = '127.0.0.1'"));
+    assert_verify_fails(&site, "pypi:", wheel);
+}
+
+#[test]
+fn a_kept_index_is_named_when_its_route_loses_its_credentials() {
+    let channel = Origin::unrecorded(|_| Reply::ok("{}").with("content-type: application/json"));
+    let login = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&login, "user:secret").unwrap();
+    let route = route_to("conda", &channel);
+    let site =
+        Site::connected(&format!("{route}credentials_file = '{}'\n", login.path().display()));
+    site.warm("/conda/c/noarch/repodata.json", KEEP);
+    reload(&site, &route);
+    wait_until("health names it", || reasons(&site).concat().contains("credentials_file"));
+}
+
+fn route_to(mirror: &str, origin: &Origin) -> String {
+    format!("[[route]]\nmirror = '{mirror}'\norigin = '{}'\n", origin.url())
 }
 
 fn routes_with(services: &Services, setting: &str) -> String {
