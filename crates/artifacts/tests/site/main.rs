@@ -18,6 +18,7 @@ mod bundles;
 mod capitalizations;
 mod cluster;
 mod exports;
+mod health;
 mod history;
 mod imports;
 mod late_entries;
