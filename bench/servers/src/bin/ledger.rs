@@ -1,4 +1,4 @@
-//! What the ledger costs as a site grows: to keep and export packages, to remove one model among many, and to start.
+//! What the ledger costs as a site grows: to keep and export packages, to remove one model among many, to start, and to idle.
 //!
 //! CPU time is that of the node, from the start of a command until the node is idle again. The only argument is the smaller number of
 //! packages (1,000). There are ten times as many models at the removal, and a hundred times as many at the start.
@@ -18,6 +18,9 @@ const ADMIN: &str = "127.0.0.1:18402";
 const CACHE_BYTES: u64 = 4 << 30;
 /// The node counts as idle once it has used no CPU time for this long.
 const REST: Duration = Duration::from_millis(500);
+/// The scrubber has begun this long after a start.
+const FIRST_SCRUB: Duration = Duration::from_secs(20);
+const IDLE_TIME: Duration = Duration::from_mins(1);
 
 /// A running node; stopped when dropped.
 struct Node(Child);
@@ -98,7 +101,9 @@ fn keep_and_export(count: usize) {
 fn remove_and_start(in_a_bundle: usize) {
     let folder = bench_servers::folder(CACHE_BYTES);
     let folder = folder.path();
-    let mirror = ["--offline", "--mirror", "huggingface=http://127.0.0.1:9"];
+    let hub = Origin::unrecorded(package);
+    let route = format!("huggingface={}", hub.url());
+    let mirror = ["--offline", "--mirror", &route];
     let node = Node::start(folder, &mirror);
     for bundle in 0..10 {
         fs::write(
@@ -128,6 +133,17 @@ fn remove_and_start(in_a_bundle: usize) {
         10 * in_a_bundle,
         began.elapsed()
     );
+    let at_start = f64::from(node.cpu_ticks()) / 100.0;
+    std::thread::sleep(FIRST_SCRUB);
+    let at_rest = node.cpu_seconds_at_rest();
+    println!(
+        "Health and the first scrub take {:.1} s of CPU time, and end after {:.0?}.",
+        at_rest - at_start,
+        began.elapsed()
+    );
+    std::thread::sleep(IDLE_TIME);
+    let cores = (f64::from(node.cpu_ticks()) / 100.0 - at_rest) / IDLE_TIME.as_secs_f64();
+    println!("The idle node then takes {cores:.3} cores.");
 }
 
 /// The registry's reply to a request. Each package has one version with a tiny tarball.
