@@ -142,6 +142,19 @@ impl MirrorHandler<'_> {
                 }
                 return Ok(response);
             }
+            // The service's 404 would make the client give up on a kept file that the other members serve.
+            if matches!(
+                shortfall,
+                SubstituteReason::Withdrawn(StatusCode::NOT_FOUND | StatusCode::GONE)
+            ) && self
+                .mirrors
+                .bodies
+                .members()
+                .is_some_and(|members| !members.is_surely_current() && members.lacks_majority())
+                && self.mirrors.store.is_kept_anywhere(self.mirror_request.key())
+            {
+                return Err(ProxyError::NoMajority);
+            }
             // Do not reuse this response, because the next request may find a fallback.
             if !matches!(&shortfall, SubstituteReason::PackagePage(headers) if self.lists_kept_files(headers).await)
                 && let Ok(response) = &mut result
