@@ -38,7 +38,7 @@ pub enum TrialOutcome {
     Refused(String),
     /// The response depends on the caches of other members.
     Elsewhere,
-    /// Nothing, but a login has a proof for the file. Also stands for any document, whose key does not tell its readers.
+    /// Nothing, but a login may have a proof. A hashed key does not tell a login from a lost setting.
     MayNeedLogin,
     /// Nothing, because the file was fetched with credentials that the route has lost.
     NeedsRouteCredentials,
@@ -97,10 +97,12 @@ impl MirrorService {
             && (is_document || run.lacks_body.load(Relaxed) || !self.store.is_kept(stem))
         {
             TrialOutcome::Elsewhere
-        } else if is_document {
-            TrialOutcome::MayNeedLogin
         } else {
-            self.find_other_readers(&request, located, stem).await
+            match self.find_other_readers(&request, located, stem).await {
+                // A record may answer a login in place of the document.
+                TrialOutcome::Failed if is_document => TrialOutcome::MayNeedLogin,
+                outcome => outcome,
+            }
         };
         if can_tell() { outcome } else { TrialOutcome::Unknown }
     }
@@ -112,6 +114,7 @@ impl MirrorService {
         located: &LocatedResource,
         stem: &str,
     ) -> TrialOutcome {
+        let is_document = matches!(located.resource.form, StorageForm::Document(_));
         let located = Arc::new(located.clone());
         let is_in_scope = |key: &str, scope| {
             [MirrorStep::Name, MirrorStep::Whole].into_iter().any(|step| {
@@ -139,7 +142,10 @@ impl MirrorService {
             }
             let is_current = is_in_scope(key, KeyScope::Current);
             let is_former = !is_current && is_in_scope(key, KeyScope::Former);
-            if !is_current && !is_former && parsed.form == KeyForm::Name {
+            if !is_current
+                && !is_former
+                && (parsed.form == KeyForm::Name || is_document && key != stem)
+            {
                 return TrialOutcome::MayNeedLogin;
             }
             if is_former && !request.route.settings.has_route_scoped_keys() {
