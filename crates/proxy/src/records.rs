@@ -32,6 +32,9 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// not wait.
     fn belongs_to_route(&self, key: &str, route: &Route) -> bool;
 
+    /// Whether the response with the cache key `key` belongs to a file that a finished command has stored and kept. Does not wait.
+    fn is_held(&self, key: &str) -> bool;
+
     /// Returns the recorded versions of the repository `name`, across all mirrors of its service type (such as all PyPI mirrors).
     fn records<'a>(
         &'a self,

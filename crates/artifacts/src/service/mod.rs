@@ -174,6 +174,11 @@ impl RecordSource for Artifacts {
         ledger.files_of(key).any(|file| routes.owns_file(route, &file.key, file.host_and_path()))
     }
 
+    fn is_held(&self, key: &str) -> bool {
+        let ledger = self.ledger.read();
+        ledger.files_of(key).any(|file| file.stored.body && ledger.is_held(&file.key))
+    }
+
     fn records<'a>(
         &'a self,
         name: &'a ArtifactName,

@@ -117,11 +117,22 @@ impl KindRules for NpmRules {
             file.path = earlier_record.files.first().and_then(|first| first.path.clone());
         }
         file.name = tarball_name(&version);
+        let digest = file.digest.clone();
         version.add_at(file, path.split('?').next().unwrap_or_default());
         // Merge all cached forms of the package document. Only the full form has publication times, and only the abbreviated form has
         // `hasInstallScript`.
         let mut entry: Option<JsonFields> = None;
         let mut description = JsonFields::new();
+        // The scripts and dependencies of a republished tarball are not those of the recorded one.
+        let is_republished = |fields: &JsonFields| {
+            earlier_records.first().zip(fields.get("dist")).is_some_and(|(earlier, dist)| {
+                earlier.document.is_some()
+                    && earlier
+                        .files
+                        .iter()
+                        .any(|file| file.digest == digest && is_other_tarball(dist, earlier, file))
+            })
+        };
         for (_, page) in pages {
             let mut package: PackageDocument = serde_json::from_slice(page).unwrap_or_default();
             let Some(Value::Object(version_fields)) =
@@ -129,12 +140,16 @@ impl KindRules for NpmRules {
             else {
                 // The page does not list this version under `versions`, but it may be a single-version document with the fields at the top
                 // level.
-                if package.others.get("version").is_some_and(|number| *number == version.version) {
+                if package.others.get("version").is_some_and(|number| *number == version.version)
+                    && !is_republished(&package.others)
+                {
                     entry.get_or_insert_default().extend(package.others);
                 }
                 continue;
             };
-            entry.get_or_insert_default().extend(version_fields);
+            if !is_republished(&version_fields) {
+                entry.get_or_insert_default().extend(version_fields);
+            }
             description.extend(package.others);
             let package_times = package
                 .time
@@ -229,6 +244,13 @@ impl PackagePage for PackageDocument {
         true
     }
 
+    fn contradicts(&self, version: &ArtifactRecord, file: &RecordedFile, link: &str) -> bool {
+        self.versions.get(&version.version).is_some_and(|entry| {
+            percent_decode(&entry.tarball) == percent_decode(link)
+                && is_other_tarball(&Value::from(entry.clone())["dist"], version, file)
+        })
+    }
+
     fn add(
         &mut self,
         version: &ArtifactRecord,
@@ -257,6 +279,7 @@ impl PackagePage for PackageDocument {
             .versions
             .get(version_number)
             .is_some_and(|entry| edit == PageMergeMode::AddMissing || entry.tarball == link)
+            && !self.contradicts(version, file, &link)
         {
             return has_moved_tag;
         }
@@ -472,6 +495,16 @@ fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String
     entry.insert("name".into(), json!(version.repository));
     entry.insert("version".into(), json!(version.version));
     entry.into()
+}
+
+/// Whether the `dist` field of a registry's entry describes other bytes than `file` of the recorded `version`.
+fn is_other_tarball(dist: &Value, version: &ArtifactRecord, file: &RecordedFile) -> bool {
+    if let Some(listed) = dist["integrity"].as_str().filter(|listed| listed.contains("sha512-")) {
+        return !listed.contains(&integrity(file));
+    }
+    let recorded = Value::from(fields_of(version.document.as_ref()));
+    let shasums = dist["shasum"].as_str().zip(recorded["dist"]["shasum"].as_str());
+    shasums.is_some_and(|(listed, recorded)| listed != recorded)
 }
 
 /// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual_integrity`. This matters because

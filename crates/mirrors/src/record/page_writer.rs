@@ -85,6 +85,23 @@ impl PageWriter {
         self.has_failed |= !excerpt.is_some_and(|text| self.page.read(&text, &self.edits.base_url));
     }
 
+    /// Returns the links of the recorded files for which the sources state other digests.
+    pub fn republished_links(&self) -> Vec<&str> {
+        let mut republished = Vec::new();
+        for PageAddition { record, links, .. } in &self.edits.additions {
+            for (index, link) in links {
+                if record
+                    .files
+                    .get(*index)
+                    .is_some_and(|file| self.page.contradicts(record, file, link))
+                {
+                    republished.push(link.as_str());
+                }
+            }
+        }
+        republished
+    }
+
     /// Returns the page in gzip, with its `ETag`. Returns `None` if the source needs no change or is malformed, or if the requested version
     /// is not listed.
     pub fn finish(mut self) -> Option<Response<Vec<u8>>> {

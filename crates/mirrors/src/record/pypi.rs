@@ -115,7 +115,7 @@ impl KindRules for PypiRules {
             files.into_iter().filter(|entry| !entry.1.name.ends_with(".metadata"))
         {
             let path = without_query(&path);
-            let mut file_by_index = BTreeMap::new();
+            let mut file_by_index = BTreeMap::<&str, RecordedFile>::new();
             file.folder = folder_of(path);
             for record in earlier_records {
                 let is_same_file = |previous: &&RecordedFile| {
@@ -138,6 +138,8 @@ impl KindRules for PypiRules {
             for (index, page) in &page_by_index {
                 if let Some(link) =
                     page.links.get(&file.name).filter(|link| link.leads_to(&node_path))
+                    && (link.allows_sha256(&file.digest.hex())
+                        || !file_by_index.contains_key(index.as_str()))
                 {
                     link.write_to_record(
                         file_by_index.entry(index).or_insert_with(|| file.clone()),
@@ -307,6 +309,12 @@ impl PackagePage for ProjectPage {
         true
     }
 
+    fn contradicts(&self, _release: &ArtifactRecord, file: &RecordedFile, url: &str) -> bool {
+        self.links
+            .get(&file.name)
+            .is_some_and(|link| link.leads_to(url) && !link.allows_sha256(&file.digest.hex()))
+    }
+
     fn add(
         &mut self,
         release: &ArtifactRecord,
@@ -317,11 +325,11 @@ impl PackagePage for ProjectPage {
     ) -> bool {
         let existing_link = self.links.get(&file.name);
         let is_current = |link: &PageLink| {
-            link.leads_to(&url)
-                && link.allows_sha256(&file.digest.hex())
-                && (file.yanked.is_none() || link.yank_reason().is_some())
+            link.leads_to(&url) && (file.yanked.is_none() || link.yank_reason().is_some())
         };
-        if existing_link.is_some_and(|link| edit == PageMergeMode::AddMissing || is_current(link)) {
+        if existing_link.is_some_and(|link| edit == PageMergeMode::AddMissing || is_current(link))
+            && !self.contradicts(release, file, &url)
+        {
             return false;
         }
         let yank_reason =

@@ -125,7 +125,7 @@ impl PageLink {
         self.json()
             .get("hashes")
             .and_then(|hashes| hashes.get("sha256"))
-            .is_none_or(|hex| *hex == sha256)
+            .is_none_or(|hex| hex.as_str().is_some_and(|hex| hex.eq_ignore_ascii_case(sha256)))
     }
 
     pub(super) fn yank_reason(&self) -> Option<String> {

@@ -61,7 +61,7 @@ pub trait KindRules: Sync {
 /// How an artifact record is merged into a package's index page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PageMergeMode {
-    /// The page is fresh from upstream, so the record only adds missing entries.
+    /// The page is fresh from upstream, so the record only adds missing entries, and replaces those that contradict its digests.
     AddMissing,
     /// Upstream is unreachable, so the record's links and tags override the page's.
     Override,
@@ -111,6 +111,9 @@ pub trait PackagePage: Send {
     /// Merges in an upstream `page` in any supported format. For npm, `base_url` is prepended to relative links. Returns `false` if the
     /// page cannot be used.
     fn read(&mut self, page: &[u8], base_url: &str) -> bool;
+
+    /// Whether the page states another digest than that of `file` for the URL `link`.
+    fn contradicts(&self, record: &ArtifactRecord, file: &RecordedFile, link: &str) -> bool;
 
     /// Lists `file` on the page with the URL `link`. `tags` are the npm dist-tags of its version. Returns whether the page has changed.
     fn add(

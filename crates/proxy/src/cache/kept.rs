@@ -1,11 +1,12 @@
 //! Serves kept (eviction-protected) responses of any age when the origin fails or has removed the content.
+use std::hash::Hash;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use http::header::HeaderMap;
 use straightway_caching::{CacheStatus, Failure, Forward, Stored};
-use straightway_mirrors::HubRequest;
+use straightway_mirrors::{FreshnessClass, HubRequest, StorageForm};
 
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
@@ -17,7 +18,31 @@ use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::StatusClass;
 
+/// The warning for a kept file that the service has replaced.
+pub(crate) const REPUBLISHED: &str = "the service has changed a kept file; the node stores no other bytes for it until its keep ends or you remove it";
+
 impl HttpCache {
+    /// Whether `request` is for a kept file whose bytes the service must not replace. Blobs need no such care, because their key is their
+    /// digest.
+    pub(crate) fn is_fixed(&self, request: &ProxyRequest) -> bool {
+        request.mirror_request.as_ref().is_some_and(|step| {
+            step.form() == StorageForm::File
+                && step.class() == FreshnessClass::Immutable
+                && step.resource().digest.is_none()
+        }) && !request.is_for_shared_body()
+            && self.store.is_kept_anywhere(request.key())
+            && self.record_source().is_some_and(|source| source.is_held(request.key()))
+    }
+
+    /// Logs [`REPUBLISHED`] once per URL, and keeps `warm` from taking the change for an outage.
+    pub(crate) fn warn_republished(&self, request: &ProxyRequest) {
+        self.origins.hidden_failures.note_withdrawal(request);
+        let url = request.logged_url();
+        if self.is_first_warning(&(REPUBLISHED, &url)) {
+            tracing::warn!(%url, "{REPUBLISHED}");
+        }
+    }
+
     /// Whether the origin's response says that kept (eviction-protected) content was removed. That is treated as an outage, so `stale` is
     /// still served.
     pub(super) fn withdraws_kept(
@@ -117,17 +142,20 @@ impl HttpCache {
                 ))
             },
         );
-        let key = subject.ok_or(&url);
-        let table = self.withdrawal_warnings.lock();
-        if table.get(&key).is_none() {
-            table.insert(&key, ());
-            drop(table);
+        if self.is_first_warning(&subject.ok_or(&url)) {
             tracing::warn!(
                 %url,
                 status = status.as_u16(),
                 "the origin has withdrawn kept content; the node serves it until its keep ends"
             );
         }
+    }
+
+    fn is_first_warning(&self, key: &impl Hash) -> bool {
+        let table = self.withdrawal_warnings.lock();
+        let is_first = table.get(key).is_none();
+        table.insert(key, ());
+        is_first
     }
 
     fn is_kept(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {

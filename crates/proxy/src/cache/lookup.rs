@@ -134,6 +134,10 @@ impl HttpCache {
         let soft_purges = &self.store.soft_purges;
         let head = &response.head;
         let stale_head = match request.compare_with_index(head) {
+            // The fetch decides whether this is the kept file, which then has to answer.
+            Some(IndexComparison::Replaced) if self.is_fixed(request) => {
+                Some(head.stale_since(head.times().requested))
+            }
             Some(IndexComparison::Replaced) => return *cached_response = None,
             Some(IndexComparison::NeedsRevalidation(since_ms)) => {
                 Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))

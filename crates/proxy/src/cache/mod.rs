@@ -6,7 +6,7 @@ mod forward;
 pub(crate) mod get;
 mod heat;
 pub(crate) mod hot;
-mod kept;
+pub(crate) mod kept;
 pub(crate) mod lookup;
 mod pass;
 mod plan;

@@ -1,6 +1,8 @@
 //! Sends the cache's requests to a mirrored service, and normalizes the responses so that ordinary HTTP caching rules apply.
+mod bodiless;
 mod digest;
 mod early;
+mod kept_file;
 mod web_page;
 
 use std::pin::pin;
@@ -10,13 +12,13 @@ use std::time::Instant;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{
-    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, ETAG, IF_MODIFIED_SINCE,
-    IF_NONE_MATCH, IF_RANGE, RANGE,
+    ACCEPT_ENCODING, CACHE_CONTROL, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, RANGE,
 };
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use straightway_caching::{ResponseDirectives, resolve_reference};
 use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
+use self::bodiless::{not_modified, status_only_response, to_name_entry};
 use self::digest::PendingLookup;
 use self::early::EarlyDownload;
 use super::index::{self, IndexReadError};
@@ -29,7 +31,7 @@ use crate::clock::now_ms;
 use crate::mirror::service::MirrorService;
 use crate::origin::peers::Peers;
 use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
-use crate::request::mirrored::{LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
 use crate::route::LocatedResource;
 use crate::upstream::fields::apply_response_headers;
@@ -274,9 +276,7 @@ impl<'a> MirrorFetch<'a> {
         let resource = self.mirror_request.resource();
         let request_etag = request_headers.get(IF_NONE_MATCH).cloned();
         if matches!(step, MirrorStep::Body(name) if request_etag.as_ref() == Some(&name.etag)) {
-            let mut response = status_only_response(StatusCode::NOT_MODIFIED);
-            *response.headers_mut() = request_etag.map(|etag| (ETAG, etag)).into_iter().collect();
-            return Ok(response);
+            return Ok(not_modified(request_etag));
         }
         let resumed_coding = request_headers.get(ACCEPT_ENCODING).cloned();
         self.prepare(&mut request_headers);
@@ -315,6 +315,11 @@ impl<'a> MirrorFetch<'a> {
         if is_file && followed.response.status().is_success() && method == Method::GET {
             let lookup = PendingLookup { entry: lookup, is_early: needs_lookup };
             self.examine_file(&followed, lookup, &mut stored_headers).await?;
+            if self.mirrors.cache.is_fixed(self.request)
+                && self.guard_kept_file(&mut stored_headers, request_etag.as_ref()).boxed().await?
+            {
+                return Ok(not_modified(request_etag));
+            }
         }
         self.refuse_web_page(followed.response.status(), &stored_headers).await?;
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
@@ -575,25 +580,4 @@ fn is_refusal(request: &ProxyRequest, result: &OriginResult) -> bool {
         || result.as_ref().is_ok_and(|response| {
             HubRequest::is_withdrawn(response.status(), response.headers(), request.is_private())
         })
-}
-
-/// Converts the origin's response head into a name entry (a bodiless response that points to a shared body). The file's length moves to the
-/// `LENGTH_HEADER` header.
-fn to_name_entry(mut response: Response<OriginBody>) -> Response<OriginBody> {
-    let is_found = response.status() == StatusCode::OK;
-    let headers = response.headers_mut();
-    let len = headers.insert(CONTENT_LENGTH, 0.into());
-    if is_found {
-        headers.extend(len.map(|len| (LENGTH_HEADER, len)));
-        headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    }
-    response.map(|_| OriginBody::empty())
-}
-
-/// Builds an empty response with `status` and `Cache-Control: no-store`.
-fn status_only_response(status: StatusCode) -> Response<OriginBody> {
-    let mut response = Response::new(OriginBody::empty());
-    *response.status_mut() = status;
-    fields::forbid_storing(response.headers_mut());
-    response
 }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::coding;
 use super::tables::TableCache;
+use crate::cache::kept::REPUBLISHED;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 
@@ -236,8 +237,15 @@ async fn write_page(
     }
     let PagePass { writer, mut links, has_signed_links, .. } = pass;
     links.shrink_to_fit();
-    let page =
-        spawn_blocking(move || writer.finish()).await.ok_or_log("a page cannot be rendered")?;
+    let finish = move || {
+        if purpose == PagePurpose::Online {
+            for url in writer.republished_links() {
+                tracing::warn!(%url, "{REPUBLISHED}");
+            }
+        }
+        writer.finish()
+    };
+    let page = spawn_blocking(finish).await.ok_or_log("a page cannot be rendered")?;
     Some(MadePage {
         response: page.map(|page| page.map(Bytes::from)),
         links,

@@ -5,19 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderMap, Method};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{
-    ArtifactRecord, RecordKind, RecordReason, StoredRecord, TagTarget,
+    ArtifactRecord, RecordKind, RecordReason, RecordedFile, StoredRecord, TagTarget,
 };
-use straightway_mirrors::{ArtifactName, HubRepository, StorageForm, UpstreamLocation};
+use straightway_mirrors::{ArtifactName, Digest, HubRepository, StorageForm, UpstreamLocation};
 
 use super::reader::{MirrorReader, NodePath};
 use super::steps::StepSource;
 use super::tables::RecordTable;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
-use crate::request::mirrored::MirrorStep;
+use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
 use crate::route::spelling;
 
 /// The table of a record with more files is made on another thread, because it would delay this thread's clients.
@@ -153,10 +154,42 @@ impl<'a> RecordReader<'a> {
     /// Whether this client may read the file at `path`, judging only by the cache. True if the file or its headers are cached, either as
     /// public or under this client's credentials.
     pub(super) async fn may_read(&self, path: &str) -> bool {
-        let Some(path) = self.locate(path) else { return false };
-        path.located.resource.form == StorageForm::File
-            && self.public_file(&path, Method::HEAD, HeaderMap::new()).await.is_some()
-            || self.reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+        self.readable_head(path).await.is_some()
+    }
+
+    /// Like [`Self::may_read`], but false if other bytes than those of `file` are stored at `path`.
+    pub(super) async fn serves(&self, path: &str, file: &RecordedFile) -> bool {
+        self.readable_head(path)
+            .await
+            .is_some_and(|stored| !is_other_file(stored.head.headers(), file))
+    }
+
+    async fn readable_head(&self, path: &str) -> Option<ProxyResponse> {
+        let path = self.locate(path)?;
+        if path.located.resource.form == StorageForm::File
+            && let Some(file) = self.public_file(&path, Method::HEAD, HeaderMap::new()).await
+        {
+            return Some(file);
+        }
+        self.reader.get_stored_or_public(&path, MirrorStep::Name).await
+    }
+
+    /// Finds the file that a kept version has at `location`, with its path. Does not check the client's access.
+    pub(super) fn kept_file(&self, location: &UpstreamLocation) -> Option<(String, &RecordedFile)> {
+        let path = self.path_of(location);
+        let mut kept = self.records.for_root(&self.root).filter(|record| record.is_kept);
+        let file = kept.find_map(|StoredRecord { artifact, .. }| {
+            artifact.files.iter().find(|file| {
+                artifact.candidate_paths(file).iter().any(|other| *spelling::path(other) == *path)
+            })
+        })?;
+        Some((path, file))
+    }
+
+    fn path_of(&self, location: &UpstreamLocation) -> String {
+        let path_with_host =
+            location.host.as_ref().map(|host| self.name.kind.path_on(host, &location.path));
+        spelling::path(path_with_host.as_ref().unwrap_or(&location.path)).into_owned()
     }
 
     /// Serves an imported file under its old path, the one that it had on the site that exported it. Lock files created on that site still
@@ -166,13 +199,11 @@ impl<'a> RecordReader<'a> {
         location: &UpstreamLocation,
         request_headers: HeaderMap,
     ) -> Option<ProxyResponse> {
-        let path_with_host =
-            location.host.as_ref().map(|host| self.name.kind.path_on(host, &location.path));
-        let requested_path = spelling::path(path_with_host.as_ref().unwrap_or(&location.path));
+        let requested_path = self.path_of(location);
         let path = self.all().into_iter().find_map(|StoredRecord { artifact, .. }| {
             let mut files = artifact.files.iter();
             let file = files.find(|file| {
-                file.path.as_deref().map(spelling::path).as_ref() == Some(&requested_path)
+                file.path.as_deref().map(spelling::path).as_deref() == Some(requested_path.as_str())
             })?;
             self.locate(&artifact.path_of(file))
         })?;
@@ -278,4 +309,27 @@ impl<'a> RecordReader<'a> {
             )
             .await
     }
+}
+
+/// Whether the digest or the length in the headers of a response or a name entry contradicts `file`.
+pub(super) fn is_other_file(headers: &HeaderMap, file: &RecordedFile) -> bool {
+    let digest = parse_header::<Digest>(headers, &DIGEST_HEADER);
+    digest.is_some_and(|digest| {
+        digest.algorithm() == file.digest.algorithm() && digest != file.digest
+    }) || file_len(headers).is_some_and(|len| len != file.size)
+}
+
+/// The length of the whole file, if the headers of a response or a name entry tell it.
+pub(super) fn file_len(headers: &HeaderMap) -> Option<u64> {
+    let is_multipart =
+        headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"multipart/"));
+    if is_multipart || headers.contains_key(CONTENT_ENCODING) {
+        return None;
+    }
+    if let Some(range) = headers.get(CONTENT_RANGE) {
+        return range.to_str().ok()?.rsplit('/').next()?.parse().ok();
+    }
+    // A name entry's own length is 0.
+    parse_header(headers, &LENGTH_HEADER)
+        .or_else(|| parse_header::<u64>(headers, &CONTENT_LENGTH).filter(|len| *len > 0))
 }

@@ -2,7 +2,7 @@
 //!
 //! | state of the service | versions listed |
 //! |---|---|
-//! | working | the service's versions, plus kept versions |
+//! | working | the service's versions, plus kept versions, with the digests of the kept files |
 //! | failing | the versions on the cached page, plus recorded versions |
 //! | not contacted (`--offline`) | cached and recorded versions whose files are stored |
 //!
@@ -269,7 +269,8 @@ impl MirrorHandler<'_> {
                 let len_before = links.len();
                 for path in artifact.candidate_paths(file) {
                     let link = format!("{base}{path}");
-                    if stored_by_link.get(&link) == Some(&true) && records.may_read(&path).await {
+                    if stored_by_link.get(&link) == Some(&true) && records.serves(&path, file).await
+                    {
                         links.push((index, link));
                     }
                 }

@@ -13,6 +13,7 @@ mod months;
 mod records;
 mod registries;
 mod removals;
+mod republished;
 mod route_edits;
 mod tags;
 

@@ -126,6 +126,10 @@ impl Site {
         bundle
     }
 
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+
     fn start(host: &'static str, settings: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("node.toml"), settings).unwrap();
@@ -136,8 +140,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
-            println!("--- the log of {}\n{log}", self.host);
+            println!("--- the log of {}\n{}", self.host, self.log());
         }
     }
 }

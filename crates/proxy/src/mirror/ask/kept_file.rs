@@ -1,0 +1,105 @@
+//! Protects a kept file, which may be the only copy, from other bytes that the service publishes under its URL.
+//!
+//! | the client | gets |
+//! |---|---|
+//! | may read the kept file | the kept file |
+//! | has no proof for it, or the file is lost | the service's bytes, which are not stored if they contradict a record |
+use http::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use straightway_caching::ResponseDirectives;
+
+use super::MirrorFetch;
+use crate::logged::LoggedResult as _;
+use crate::mirror::fields::forbid_storing;
+use crate::mirror::index::IndexReadError;
+use crate::mirror::reader::MirrorReader;
+use crate::mirror::recorded::{RecordReader, file_len, is_other_file};
+use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, WITNESS_HEADER, set_header};
+use crate::upstream::OriginError;
+
+impl MirrorFetch<'_> {
+    /// Judges the service's response for a kept file by the `headers` to be stored. Returns `true` if the stored entry, which has
+    /// `request_etag`, is to be renewed in its place. Fails if the kept file has to answer as in an outage.
+    pub(super) async fn guard_kept_file(
+        &self,
+        headers: &mut HeaderMap,
+        request_etag: Option<&HeaderValue>,
+    ) -> Result<bool, IndexReadError> {
+        let Self { mirrors, request, mirror_request, .. } = *self;
+        let reader = MirrorReader::for_step(mirrors, request, mirror_request);
+        let records = RecordReader::load(reader, &mirror_request.located.place).await;
+        let recorded =
+            records.as_ref().and_then(|records| records.kept_file(&mirror_request.located.place));
+        let contradicts_record = |headers: &HeaderMap| {
+            recorded.as_ref().is_some_and(|(_, file)| is_other_file(headers, file))
+        };
+        let stored = self.stored_headers().await.filter(|stored| !contradicts_record(stored));
+        // A gateway revokes a login by answering with a page of its own.
+        if mirror_request.is_private()
+            && (ResponseDirectives::of(headers, &[]).no_store
+                || stored
+                    .as_ref()
+                    .is_some_and(|stored| stored.get(CONTENT_TYPE) != headers.get(CONTENT_TYPE)))
+        {
+            return Ok(false);
+        }
+        let is_name = matches!(mirror_request.step, MirrorStep::Name);
+        let is_other = contradicts_record(headers);
+        let has_changed =
+            is_other || stored.as_ref().is_some_and(|stored| may_differ(stored, headers));
+        let has_copy = has_changed && self.is_stored_whole().await;
+        if !is_other && !has_copy {
+            // Only the bytes can tell now.
+            if let Some((_, file)) = &recorded
+                && !is_name
+                && !headers.contains_key(DIGEST_HEADER)
+            {
+                set_header(headers, DIGEST_HEADER, file.digest.to_string());
+            }
+            return Ok(false);
+        }
+        mirrors.cache.warn_republished(request);
+        let is_readable = match (&stored, records.as_ref().zip(recorded.as_ref())) {
+            _ if !has_copy => false,
+            (Some(stored), _) if request_etag.is_some() && stored.get(ETAG) == request_etag => {
+                return Ok(true);
+            }
+            (None, Some((records, (path, file)))) => records.serves(path, file).await,
+            _ => stored.is_some(),
+        };
+        if is_readable {
+            return Err(IndexReadError::Error(OriginError::ResponseRejected(
+                "it differs from the kept file".into(),
+            )));
+        }
+        forbid_storing(headers);
+        if is_name {
+            headers.remove(ETAG);
+        }
+        Ok(false)
+    }
+
+    async fn stored_headers(&self) -> Option<HeaderMap> {
+        let entry = self.mirrors.store.uncounted().reopen(self.request.key()).await;
+        let entry = entry.ok_or_log("a kept response cannot be opened")??;
+        (entry.head.status() == StatusCode::OK).then(|| entry.head.headers().clone())
+    }
+
+    async fn is_stored_whole(&self) -> bool {
+        let Some(source) = self.mirrors.cache.record_source() else { return false };
+        let urls = [self.mirror_request.key().to_owned()];
+        source.are_stored(&urls).await.contains(&true)
+    }
+}
+
+/// Equal digests prove nothing, because the new one may come from a page on which the node has stated the kept one.
+fn may_differ(stored: &HeaderMap, new: &HeaderMap) -> bool {
+    fn differ<T: PartialEq>([stored, new]: [Option<T>; 2]) -> Option<bool> {
+        Some(stored? != new?)
+    }
+    let both = [stored, new];
+    let validators = differ(both.map(|headers| headers.get(WITNESS_HEADER).or(headers.get(ETAG))))
+        .or_else(|| differ(both.map(|headers| headers.get(LAST_MODIFIED))));
+    let digests = differ(both.map(|headers| headers.get(DIGEST_HEADER)));
+    [validators, digests, differ(both.map(file_len))].contains(&Some(true))
+}
