@@ -31,6 +31,7 @@ mod other_members;
 mod overtaken;
 mod owners;
 mod pruning;
+mod races;
 #[cfg(target_env = "gnu")]
 mod read_errors;
 mod repeats;
@@ -196,8 +197,28 @@ fn a_keep_waits_wherever_the_quota_runs_out() {
                 Step::MoveTag(Repository::Model.version(2)),
                 Step::ExhaustQuota(1, tag, Quota { requests, is_stated: false }),
             ];
-            passes(Setup { is_offline: false, ..offline_site(members) }, steps);
+            let network = Some(requests);
+            passes(Setup { is_offline: false, network, ..offline_site(members) }, steps);
         }
+    }
+}
+
+#[test]
+fn a_member_keeps_a_gated_branch_again_after_it_has_moved() {
+    let gated = Repository::Gated;
+    let keep = |pick| Step::Run(pick, Command::Warm(Target::Tag(gated), HoldTime::Forever));
+    // The first member owns the branch's entry.
+    let steps = vec![keep(0), Step::MoveTag(gated.version(1)), keep(1)];
+    passes(Setup { is_offline: false, ..offline_site(2) }, steps);
+}
+
+#[test]
+fn a_member_without_a_majority_passes_on_no_404_for_a_kept_file() {
+    let kinds = [Repository::Package, Repository::Model, Repository::Image];
+    for version in kinds.map(|kind| kind.version(0)).into_iter().take(rounds(1, 3)) {
+        let keep = Step::Run(0, Command::Import(version, Some(HoldTime::Forever)));
+        let steps = vec![keep, Step::Withdraw(version), Step::LoseMajority(false)];
+        passes(Setup { is_offline: false, ..offline_site(rounds(2, 4)) }, steps);
     }
 }
 

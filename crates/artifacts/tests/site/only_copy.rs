@@ -2,11 +2,13 @@
 use straightway_testing::{rounds, skips_long_test};
 
 use crate::scenario::setting::Setting;
-use crate::scenario::{Activation, Command, HoldTime, Setup, Step, Stretch, Target, Variety};
+use crate::scenario::{
+    Activation, Command, HoldTime, Metadata, Setup, Step, Stretch, Target, Variety,
+};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::service::OPERATOR_LOGIN;
-use crate::{ONE_TEST, offline_site, passes};
+use crate::{ONE_TEST, bundles, offline_site, passes};
 
 fn keep(version: Version) -> Command {
     Command::Import(version, Some(HoldTime::Forever))
@@ -68,6 +70,71 @@ fn a_repair_after_a_wiped_stretch_only_replaces_lost_files() {
         Step::Rehearse(0, earlier),
     ];
     with_own_model(Setup { variety: Variety::Roomy, ..offline_site(1) }, steps);
+}
+
+#[test]
+fn either_copy_of_the_metadata_is_enough_and_health_reports_the_loss_of_both() {
+    let wipes = (0..rounds(1, 2))
+        .flat_map(|copy| Metadata::ALL.map(|metadata| Step::WipeCopy(0, metadata, copy)));
+    with_own_model(online_node(), wipes.chain([Step::LoseIndex(0)]));
+}
+
+#[test]
+fn the_scrubber_mends_one_copy_of_the_ledger_before_the_other_one_fails() {
+    with_own_model(offline_site(1), (0..rounds(1, 2)).map(Step::DecayLedger));
+}
+
+#[test]
+fn a_removal_spares_a_name_only_while_a_damaged_version_needs_it() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Model]);
+    let site = Site::start(offline_site(1)).expect("a node");
+    let [lender, damaged] = [0, 1].map(|number| Repository::Model.version(number));
+    site.import(lender);
+    site.import(damaged);
+    let keys_of = |version: Version| {
+        site.keys(0).into_iter().filter(move |key| key.contains(&version.files()[1].path))
+    };
+    site.lose_keys(0, keys_of(damaged));
+    site.succeeds(0, Command::Remove(lender));
+    assert_eq!(site.download(0, damaged), Ok(()));
+    site.succeeds(0, Command::Remove(damaged));
+    assert_eq!(keys_of(lender).next(), None);
+}
+
+#[test]
+fn an_import_is_listed_after_the_later_pages_of_the_hubs_list_are_evicted() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Model]);
+    let site = Site::start(online_node()).expect("a node");
+    let version = Repository::Model.version(0);
+    site.import(version);
+    let is_listed = || {
+        site.finish(
+            site.machines[0].spawn(|node| async move { node.lists_files(version, None).await }),
+        )
+    };
+    assert_eq!(is_listed(), Some(true));
+    site.timeline.rest();
+    site.service.state().is_down = true;
+    let later_page = site.keys(0).into_iter().find(|key| key.contains("cursor="));
+    site.lose_keys(0, [later_page.expect("a stored page")]);
+    assert_eq!(is_listed(), Some(true));
+}
+
+#[test]
+fn a_keep_of_the_hubs_version_takes_the_branch_from_an_import() {
+    let model = Repository::Model;
+    let [of_hub, imported] = [0, 1].map(|number| model.version(number));
+    let cases = [
+        (Target::Exact(of_hub), Command::Prune(model)),
+        (Target::Tag(model), Command::Remove(of_hub)),
+    ];
+    for (target, removal) in cases {
+        let commands = [keep(imported), Command::Warm(target, HoldTime::Forever), removal];
+        let steps = commands.map(|command| Step::Run(0, command));
+        passes(online_node(), steps.into_iter().chain([Step::TryBackup(0)]).collect());
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@ mod backups;
 mod commands;
 mod disks;
 mod machines;
+mod metadata;
 mod quota;
 mod settings;
 
@@ -50,6 +51,8 @@ pub(crate) struct Run {
     /// The tags that the last command has printed. `None`: it has failed, or was left out.
     printed_tags: Option<TagChanges>,
     backup: Option<Backup>,
+    /// The copy of a journal that a step has zeroed.
+    wiped_journal: Option<usize>,
     /// Whether the site may have stored files for another URL than a joining node has.
     has_had_new_url: bool,
     /// The number of a machine that is never absent or removed.
@@ -96,6 +99,7 @@ pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
         kept_tags: Vec::new(),
         printed_tags: None,
         backup: None,
+        wiped_journal: None,
         has_had_new_url: false,
         needed_machine: needed_machine(scenario),
         turn: 0,
@@ -205,6 +209,9 @@ impl Run {
             Step::Restore => self.restore()?,
             Step::RestoreAll => self.restore_all()?,
             Step::Wipe(pick, stretch) => self.wipe(pick, stretch)?,
+            Step::WipeCopy(pick, metadata, copy) => self.wipe_copy(pick, metadata, copy)?,
+            Step::LoseIndex(pick) => self.lose_index(pick)?,
+            Step::DecayLedger(copy) => self.decay_ledger(copy)?,
             Step::FlipBody(pick, version) => self.flip_bodies(pick, version)?,
             Step::Falsify(pick, operator, version) => self.falsify(pick, operator, version)?,
             Step::Decay(version) => self.decay(version)?,

@@ -143,7 +143,10 @@ impl Node {
             Err(error) if matches!(error.downcast_ref(), Some(KeepError::NoSpace(_))) => {
                 Outcome::NoRoom
             }
-            Err(error) => Outcome::Failed(error.to_string()),
+            Err(error) => Outcome::Failed(match error.downcast_ref() {
+                Some(WarmError::KeepRequestFailed(cause)) => format!("{error}: {cause}"),
+                _ => error.to_string(),
+            }),
         }
     }
 

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
-use straightway_proxy::route::{HostHeader, NoProxy, RouteSettings};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use straightway_proxy::route::{HostHeader, NoProxy, RouteSettings, RouteTls};
+use straightway_proxy::route_tls;
 
 use crate::scenario::setting::Setting;
 use crate::world::service::{NPM_PATH, ROUTE_LOGIN};
@@ -48,6 +51,21 @@ impl MirrorSettings {
         route
     }
 
+    /// The service speaks plain HTTP, but these settings count for a route's keys all the same. They always have a `ca_file`, because the
+    /// system may have no certificates.
+    fn tls(&self) -> RouteTls {
+        let chain =
+            [CertificateDer::from_pem_slice(include_bytes!("tls-cert.pem"))
+                .expect("a certificate")];
+        let key = PrivateKeyDer::from_pem_slice(include_bytes!("tls-key.pem")).expect("a key");
+        let identity = self.edits.contains(&Setting::ClientCert).then(|| (chain.to_vec(), key));
+        let name = self
+            .edits
+            .contains(&Setting::TlsName)
+            .then(|| "service.test".try_into().expect("a name"));
+        route_tls(&chain, identity, name).expect("TLS settings")
+    }
+
     fn edit(&self, route: &mut RouteSettings, kind: &str, setting: Setting) {
         let [all, others] =
             ["*", "other*"].map(|text| vec![route.name_pattern(text).expect("a pattern")]);
@@ -80,6 +98,9 @@ impl MirrorSettings {
             }
             Setting::CredentialsFile => {
                 route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN));
+            }
+            Setting::CaFile | Setting::ClientCert | Setting::TlsName => {
+                route.tls = Some(Arc::new(self.tls()))
             }
             Setting::Proxy => {
                 route.proxy = Some(Arc::new(self.service_url.parse().expect("a proxy")));

@@ -23,15 +23,18 @@ pub(crate) struct Model {
     pub(super) removed: BTreeMap<Version, Removed>,
     /// The repositories whose files may also be stored under the URLs of a tag, which a purge of a version's own URL leaves.
     fetched_by_tag: BTreeSet<Repository>,
+    /// The models and images whose keeps may have taken the default tag, because the service has given it to them.
+    tagged_by_service: BTreeSet<Version>,
     /// The imported versions of the own model. Its name is an own one while there are any.
     own_versions: BTreeSet<Version>,
     /// The versions that a failed command may still lease because its machine is absent. `rm` frees them only when that ends.
     leased: BTreeSet<Version>,
     /// The same for a `warm` that was cut off. The node cannot tell that its client has left.
     leased_by_client: BTreeSet<Version>,
-    /// The versions of which `warm` may have stored only the list, or whose names may be lost with a part of a node's space. Such a one
-    /// uses the names that other versions have for its files.
+    /// The versions of which `warm` may have stored only the list. Such a one uses the names that other versions have for its files.
     begun: BTreeSet<Version>,
+    /// The kept models that may have lost the name of their weights. Such a one uses that of a commit with the same weights.
+    may_lack_names: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
 }
 
@@ -184,7 +187,11 @@ impl Model {
         // `warm` may have moved the tag to the service's version, and that of a package may have risen.
         let tagged = self.tags.get(&repository).filter(|tagged| match repository {
             Repository::Package => tagged.number + 1 == VERSIONS,
-            _ => !self.fetched_by_tag.contains(&repository),
+            _ => {
+                let mut others = repository.versions().filter(|other| other != *tagged);
+                !self.fetched_by_tag.contains(&repository)
+                    && !others.any(|other| self.tagged_by_service.contains(&other))
+            }
         });
         let mut models = vec![self.clone()];
         for version in repository.versions() {
@@ -248,6 +255,7 @@ impl Model {
             Command::Remove(version) => model.remove(version),
             Command::RemoveAll(repository) => {
                 model.begun.retain(|version| version.repository != repository);
+                model.may_lack_names.retain(|version| version.repository != repository);
                 repository.versions().for_each(|version| model.remove(version));
             }
             Command::Purge(version) if self.fetched_by_tag.contains(&version.repository) => {
@@ -284,6 +292,14 @@ impl Model {
         }
     }
 
+    /// `warm` may keep one of `versions` with the service's tag. A mirror learns that also when it fetches a file by its commit.
+    pub(crate) fn note_services_tag(&mut self, versions: &[Version]) {
+        let can_take_tag = |version: &&Version| {
+            !matches!(version.repository, Repository::Own | Repository::Package)
+        };
+        self.tagged_by_service.extend(versions.iter().filter(can_take_tag));
+    }
+
     /// A client has fetched a version from the service.
     pub(crate) fn note_pull(&mut self, version: Version) {
         self.removed.remove(&version);
@@ -302,7 +318,9 @@ impl Model {
 
     /// One of several disks or a stretch of one is lost, which may take the name of a file and leave its body.
     pub(crate) fn note_partial_loss(&mut self) {
-        self.begun.extend(self.holds.keys().map(|(version, _)| *version));
+        let held = self.holds.keys().map(|(version, _)| *version);
+        self.may_lack_names
+            .extend(held.filter(|version| version.repository.kind() == "huggingface"));
     }
 
     pub(crate) fn note_mount(&mut self) {
@@ -426,6 +444,7 @@ impl Model {
             let end = HoldEnd { earliest_ms: end(ended.began_ms), latest_ms: end(ended.ended_ms) };
             self.holds.insert((*version, owner), end);
             self.begun.remove(version);
+            self.may_lack_names.remove(version);
             self.removed.remove(version);
             let uncounted = ended.absent.iter().copied().collect();
             let replicas = Replicas { reported: *reported, uncounted, damaged: BTreeSet::new() };
@@ -460,14 +479,11 @@ impl Model {
         }
     }
 
-    /// Only an imported version is sure to be whole afterwards, because a bundle cannot tell who may read a warmed one.
+    /// A bundle cannot bring back the proof of a login. Any other kept version is whole afterwards.
     fn repair(&mut self, version: Version, ended: &EndedCommand) {
-        let is_imported = self.holds.iter().any(|((held, owner), end)| {
-            *held == version
-                && !matches!(owner, Owner::Typed(_) | Owner::StableTag)
-                && ended.ended_ms < end.earliest_ms
-        });
-        if is_imported && ended.absent.is_empty() && !self.has_enough_replicas(version, &[]) {
+        let is_mended =
+            version.repository != Repository::Gated && self.is_kept(version, ended.ended_ms);
+        if is_mended && ended.absent.is_empty() && !self.has_enough_replicas(version, &[]) {
             self.note_mended(version, 1);
         }
     }
@@ -479,10 +495,12 @@ impl Model {
     fn remove(&mut self, version: Version) {
         self.release(version);
         let is_leased = self.leased.contains(&version) || self.leased_by_client.contains(&version);
-        let lends_names = self
-            .begun
-            .iter()
-            .any(|other| other.repository == version.repository && *other != version);
+        self.may_lack_names.remove(&version);
+        let with_same_weights =
+            self.may_lack_names.iter().filter(|other| other.shares_last_file(version));
+        let mut borrowers = self.begun.iter().chain(with_same_weights);
+        let lends_names =
+            borrowers.any(|other| other.repository == version.repository && *other != version);
         let files = match () {
             () if is_leased => Removed::Nothing,
             () if lends_names => Removed::FirstFile,
@@ -497,6 +515,9 @@ impl Model {
             *end = HoldEnd::UNKNOWN;
         }
         self.tags.retain(|_, tagged| *tagged != version);
+        if self.tagged_by_service.contains(&version) {
+            self.tags.remove(&version.repository);
+        }
         self.stable_tags.retain(|_, tagged| *tagged != Some(version));
         let removed = self.removed.entry(version).or_insert(files);
         *removed = files.max(*removed);

@@ -184,6 +184,13 @@ impl Run {
         {
             self.change_models(|model| model.note_unknown(version));
         }
+        if let Command::Warm(target, _) = command
+            && !self.site.setup.is_offline
+        {
+            let mut versions = target.versions();
+            versions.retain(|version| self.site.service.state().may_have_tagged(*version));
+            self.change_models(|model| model.note_services_tag(&versions));
+        }
         let began_ms = now_ms();
         let network = self.site.network.clone();
         let task = self.site.machines[self.site.pick_present(pick)].spawn(|node| async move {

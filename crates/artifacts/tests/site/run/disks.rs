@@ -3,6 +3,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::metadata::{BLOCK_BYTES, regions_offset};
 use super::{NOTICE_TIME, Run};
 use crate::node::machine::{Machine, change_file};
 use crate::oracle::judge::{Invariant, Violation};
@@ -16,9 +17,6 @@ use crate::world::wall_clock::now_ms;
 const MENDING_TIME: Duration = Duration::from_secs(45);
 /// Within this time, a node has noted a change of its ledger.
 const NOTE_LAG: Duration = Duration::from_secs(12);
-const BLOCK_BYTES: usize = 4096;
-/// Where the superblock states the offset of the regions.
-const REGIONS_FIELD: usize = 80;
 
 impl Run {
     /// Kills a node, and starts it with changed cache files.
@@ -37,7 +35,11 @@ impl Run {
         Ok(self.site.start_machine(index)?)
     }
 
-    fn damage_disk(&mut self, pick: Pick, change: impl FnOnce(&Path)) -> Result<(), Violation> {
+    pub(super) fn damage_disk(
+        &mut self,
+        pick: Pick,
+        change: impl FnOnce(&Path),
+    ) -> Result<(), Violation> {
         self.damage(self.site.pick_present(pick), |paths| change(&paths[pick % paths.len()]))
     }
 
@@ -241,8 +243,7 @@ fn flip_metadata(mut cache_file: Vec<u8>, version: Version, choice: usize) -> Ve
 
 /// Spares the areas before the regions, whose copies lie close together in a small cache.
 fn zero(mut cache_file: Vec<u8>, Stretch { bytes, version, choice }: Stretch) -> Vec<u8> {
-    let field = cache_file[REGIONS_FIELD..].first_chunk().expect("a superblock");
-    let offset = usize::try_from(u64::from_le_bytes(*field)).expect("an offset");
+    let offset = regions_offset(&cache_file);
     let regions = &mut cache_file[offset..];
     let target: &[u8] = match version {
         Some(version) => &version.files().last().expect("a file").bytes[1000..1032],

@@ -44,7 +44,8 @@ impl Run {
             && self.needed_machine != Some(self.site.machines[index].number)
     }
 
-    /// Each member must answer at once: with 503, or with the right bytes of a file that it may serve.
+    /// Each member must answer at once: with 503, with the right bytes of a file that it may serve, or with the service's 404 for one that
+    /// is not kept.
     pub(super) fn lose_majority(&mut self, may_serve: bool) -> Result<(), Violation> {
         if self.site.machines.len() == 1 {
             return Ok(());
@@ -73,8 +74,12 @@ impl Run {
             let (answer, time) = self.site.finish(download).expect("an end");
             let may_be_kept = self.models.iter().any(|model| model.may_be_held(version, now_ms()));
             let is_allowed = may_serve && may_be_kept && version.repository != Repository::Gated;
+            let is_gone = self.site.service.state().withdrawn.contains(&version)
+                && !self.models.iter().all(|model| model.is_kept(version, now_ms()));
             if time >= Duration::from_secs(1)
-                || !(answer == Err(503) || answer == Ok(true) && is_allowed)
+                || !(answer == Err(503)
+                    || answer == Ok(true) && is_allowed
+                    || answer == Err(404) && is_gone)
             {
                 return Err(Invariant::Sound.broken(format_args!(
                     "without a majority, {version:?} gets {answer:?} after {time:?}"

@@ -94,8 +94,14 @@ pub(crate) enum Step {
     Restore,
     /// A single node gets all its files back, by the steps of the manual.
     RestoreAll,
-    /// Zeroes a part of a disk.
+    /// Zeroes a part of a disk's regions.
     Wipe(Pick, Stretch),
+    /// Zeroes copy 0 or 1 of a disk's metadata, which must cost nothing.
+    WipeCopy(Pick, Metadata, usize),
+    /// Zeroes all journals and checkpoints of a disk, so that it starts empty. If it is the only one, the operator confirms the loss.
+    LoseIndex(Pick),
+    /// Damages copy 0 or 1 of the ledger while a single node runs, and the other one after the scrubber's next round.
+    DecayLedger(usize),
     FlipBody(Pick, Version),
     /// Flips a bit in the body of each member in turn, while no client reads it.
     Decay(Version),
@@ -125,6 +131,18 @@ pub(crate) enum Step {
 pub(crate) enum Activation {
     Reload,
     Restart,
+}
+
+/// The areas before the regions of a cache file. Each exists twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Metadata {
+    Superblock,
+    Journal,
+    Checkpoint,
+}
+
+impl Metadata {
+    pub(crate) const ALL: [Self; 3] = [Self::Superblock, Self::Journal, Self::Checkpoint];
 }
 
 /// Adjacent blocks of a cache file.

@@ -1,4 +1,4 @@
-//! [`Setting`]: the keys of a mirror's route that an operator edits. Those of TLS are left out, because the service speaks plain HTTP.
+//! [`Setting`]: the keys of a mirror's route that an operator edits.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Setting {
@@ -18,6 +18,9 @@ pub(crate) enum Setting {
     DenyAll,
     AllowClients,
     CredentialsFile,
+    CaFile,
+    ClientCert,
+    TlsName,
     Proxy,
     RequestHeaders,
     ResponseHeaders,
@@ -32,7 +35,7 @@ pub(crate) enum Setting {
 }
 
 impl Setting {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::Host,
         Self::Path,
         Self::FurtherOrigin,
@@ -49,6 +52,9 @@ impl Setting {
         Self::DenyAll,
         Self::AllowClients,
         Self::CredentialsFile,
+        Self::CaFile,
+        Self::ClientCert,
+        Self::TlsName,
         Self::Proxy,
         Self::RequestHeaders,
         Self::ResponseHeaders,
@@ -72,7 +78,7 @@ impl Setting {
 
     /// Whether the service may take it for a login. Files that were fetched with it are hidden without it.
     pub(crate) fn is_login(self) -> bool {
-        matches!(self, Self::CredentialsFile | Self::RequestHeaders)
+        matches!(self, Self::CredentialsFile | Self::ClientCert | Self::RequestHeaders)
     }
 
     /// Whether the ledger may recognize a mirror by it.

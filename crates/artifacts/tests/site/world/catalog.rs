@@ -183,6 +183,11 @@ impl Version {
         &CONTENTS[&self].files
     }
 
+    pub(crate) fn shares_last_file(self, other: Self) -> bool {
+        let digest = |version: Self| version.files().last().map(|file| &file.digest);
+        digest(self) == digest(other)
+    }
+
     /// Whether another version has a file of this one at the same path, as images do with layers.
     pub(crate) fn shares_path(self, file: &File) -> bool {
         let others = self.repository.versions().filter(|other| *other != self);

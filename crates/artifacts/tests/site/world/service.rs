@@ -113,6 +113,11 @@ impl ServiceState {
         repository.version(self.tags.get(&repository).copied().unwrap_or_default())
     }
 
+    /// Whether the default tag leads to this version, or may have done so before it was moved.
+    pub(crate) fn may_have_tagged(&self, version: Version) -> bool {
+        version.number == 0 || self.tags.contains_key(&version.repository)
+    }
+
     fn answer_within_quota(&mut self, asked: &Asked) -> Reply {
         let Some((quota, end)) = self.quota.as_mut().filter(|(_, end)| simulated() < *end) else {
             return self.answer(asked);

@@ -1,7 +1,7 @@
 //! The work and the mishaps of an operator who has the only copy of some versions: settings, disks, tags and old bundles.
 use super::{Generator, is_public};
 use crate::scenario::setting::Setting;
-use crate::scenario::{Activation, Command, HoldTime, Scenario, Step, Stretch, Variety};
+use crate::scenario::{Activation, Command, HoldTime, Metadata, Scenario, Step, Stretch, Variety};
 use crate::world::catalog::{Repository, Tag, VERSIONS, Version};
 
 impl Generator {
@@ -98,11 +98,15 @@ impl Generator {
         if self.random.one_in(3) {
             steps.push(self.keep(successor(version)));
         }
-        steps.push(if self.random.one_in(4) {
-            Step::LoseDisk(pick)
-        } else {
-            Step::Wipe(pick, stretch)
-        });
+        let copy = stretch.choice % 2;
+        let metadata = Metadata::ALL[stretch.choice % Metadata::ALL.len()];
+        match self.below(8) {
+            0 => steps.push(Step::LoseDisk(pick)),
+            1 => steps.push(Step::LoseIndex(pick)),
+            2 => steps.extend([copy, 1 - copy].map(|copy| Step::WipeCopy(pick, metadata, copy))),
+            3 if self.setup.members == 1 => steps.push(Step::DecayLedger(copy)),
+            _ => steps.push(Step::Wipe(pick, stretch)),
+        }
         if is_public(version) && !self.random.one_in(3) {
             steps.push(Step::Run(self.pick(), Command::Repair(version)));
         }

@@ -1,0 +1,29 @@
+//! Orders of overlapping commands that a seed meets only by chance.
+use std::time::Duration;
+
+use crate::cluster::link::LongWork;
+use crate::node::commands::Outcome;
+use crate::scenario::{Command, HoldTime, Target};
+use crate::site::Site;
+use crate::world::catalog::Repository;
+use crate::{ONE_TEST, bundles, offline_site};
+
+#[test]
+fn a_keep_fails_if_the_import_that_it_builds_on_is_removed_before_its_commit() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Package]);
+    let site = Site::start(offline_site(2)).expect("a cluster");
+    let version = Repository::Package.version(0);
+    site.import(version);
+    let held_work = &site.network.holds_work;
+    held_work.send_replace(Some(LongWork::Commit));
+    let warm = Command::Warm(Target::Exact(version), HoldTime::Forever);
+    let keeping = site.machines[0].spawn(|node| node.run(warm, None));
+    site.timeline.run_until(Duration::from_secs(2), || false);
+    site.succeeds(1, Command::Remove(version));
+    held_work.send_replace(None);
+    let outcome = site.finish(keeping).expect("an end");
+    assert!(matches!(&outcome, Outcome::Failed(why) if why.contains("removed")), "{outcome:?}");
+    site.timeline.rest();
+    assert!(site.download(0, version).is_err());
+}
