@@ -28,24 +28,20 @@ pub(crate) struct ExportBuilder {
     sources: BlobSources,
     /// The files whose contents the bundle omits.
     earlier_files: BTreeSet<EarlierFile>,
+    /// The lower-case names of the added versions that have a tag.
+    tagged_versions: BTreeSet<String>,
     earlier_blobs: BTreeSet<String>,
 }
 
 impl ExportBuilder {
     pub(crate) fn new(reader: ArtifactReader, earlier_files: BTreeSet<EarlierFile>) -> Self {
         let earlier_blobs = earlier_files.iter().map(|file| file.blob.clone()).collect();
-        let earlier_files = earlier_files.into_iter().map(|mut file| {
-            // Earlier tags are of use only to a node that can tell whether it has imported their bundle.
-            if file.bundle.is_none() {
-                file.tags.clear();
-            }
-            file
-        });
         Self {
             reader,
             layout: LayoutWriter::default(),
             sources: BlobSources::new(),
-            earlier_files: earlier_files.collect(),
+            earlier_files,
+            tagged_versions: BTreeSet::new(),
             earlier_blobs,
         }
     }
@@ -68,13 +64,26 @@ impl ExportBuilder {
                 read_blob(&self.reader, blob, None).await?;
             }
         }
+        if !artifact.pointers.is_empty() || !artifact.fallback_for.is_empty() {
+            self.tagged_versions.insert(artifact.versioned_name().to_string().to_ascii_lowercase());
+        }
         self.layout.append(part)?;
         self.sources.extend(std::mem::take(&mut self.reader.blobs));
         Ok(())
     }
 
     pub(crate) async fn finish(self) -> Result<BundleExport, TransferError> {
-        let Self { mut reader, layout, sources, earlier_files, .. } = self;
+        let Self { mut reader, layout, sources, earlier_files, tagged_versions, .. } = self;
+        let earlier_files = earlier_files.into_iter().map(|mut file| {
+            // A version without tags repeats none.
+            if file.bundle.is_none()
+                && !tagged_versions.contains(&file.artifact.to_ascii_lowercase())
+            {
+                file.tags.clear();
+            }
+            file
+        });
+        let earlier_files = earlier_files.collect();
         reader.blobs = sources;
         let contents = spawn_blocking(|| layout.finish_since(earlier_files))
             .await

@@ -4,8 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 use straightway_ledger::{HistoryAction, ItemId, Ledger, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
 
-/// Maps the lower-case name of each version that `rm` or `prune` has touched to the tags that it lost. Both may have come back since.
-pub(super) struct PastRemovals<'a>(HashMap<String, BTreeSet<&'a str>>);
+pub(super) struct PastRemovals<'a> {
+    /// Maps the lower-case name of each version that `rm` or `prune` has touched to the tags that it lost. Both may have come back since.
+    versions: HashMap<String, BTreeSet<&'a str>>,
+    /// Whether the history may have forgotten a removal.
+    pub(super) has_gaps: bool,
+}
 
 impl<'a> PastRemovals<'a> {
     pub(super) fn of(ledger: &'a Ledger) -> Self {
@@ -13,16 +17,20 @@ impl<'a> PastRemovals<'a> {
         let entries = ledger.history().unsorted();
         let removals = entries
             .filter(|entry| matches!(entry.action, HistoryAction::Removed | HistoryAction::Pruned));
-        for item in removals.flat_map(|entry| &entry.items) {
-            let tags = versions.entry(item.name.to_ascii_lowercase()).or_default();
-            tags.extend(item.tags.iter().map(|tag| &**tag));
+        let mut has_gaps = ledger.history().dropped_until_ms().is_some();
+        for entry in removals {
+            has_gaps |= entry.omitted_items > 0;
+            for item in &entry.items {
+                let tags = versions.entry(item.name.to_ascii_lowercase()).or_default();
+                tags.extend(item.tags.iter().map(|tag| &**tag));
+            }
         }
-        Self(versions)
+        Self { versions, has_gaps }
     }
 
     /// The tags that `version` has lost. `None` if no removal has touched it.
     pub(super) fn tags_of(&self, version: &ItemId) -> Option<&BTreeSet<&'a str>> {
-        self.0.get(&version.to_string().to_ascii_lowercase())
+        self.versions.get(&version.to_string().to_ascii_lowercase())
     }
 
     /// Names the removed version, or else the removed tags, that an import of `record` brings back.

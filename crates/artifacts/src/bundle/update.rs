@@ -5,7 +5,7 @@
 //! arrived.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_ledger::{HoldOwner, Item, Ledger, MirrorId, Precondition, RepositoryId};
+use straightway_ledger::{Hold, HoldOwner, Item, Ledger, MirrorId, Precondition, RepositoryId};
 use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::ReusedBlob;
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
@@ -21,7 +21,7 @@ pub(crate) struct UpdatePlan {
     /// Versions and lock file holds repeated from earlier bundles. If one is removed meanwhile, the import must not restore it.
     pub(crate) preconditions: Vec<Precondition>,
     pub(super) skipped_versions: BTreeSet<String>,
-    /// The tags that this site has had before at the same version.
+    /// The tags that an earlier bundle had at the same version, which this site has.
     repeated_tags: BTreeSet<(RepositoryId, String)>,
 }
 
@@ -75,6 +75,7 @@ pub(super) fn skip_removed(
 ) -> UpdatePlan {
     let removals = PastRemovals::of(ledger);
     let listings = earlier_listings(ledger, digest, reused);
+    let states_tags = listings.values().any(|listing| !listing.tags.is_empty());
     let omitted_blobs: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
     let mut tagged_by_repository = BTreeMap::<_, BTreeSet<String>>::new();
     for (site, record) in artifacts.iter().filter(|(_, record)| is_tagged(record)) {
@@ -119,19 +120,22 @@ pub(super) fn skip_removed(
             has_successor || was_released
         };
         let removed_tags = removals.tags_of(&id);
+        let may_be_removed = removed_tags.is_some() || removals.has_gaps;
         // A missing file may belong to a version that the other site has asked for by name, so the history alone does not excuse it.
-        let was_here = earlier_listing.was_imported || removed_tags.is_some() && !lacks_file;
+        let was_here = earlier_listing.was_imported || may_be_removed && !lacks_file;
         // The updates of older releases do not state the earlier tags, but the history has the removed ones.
         let is_repeated = |tag: &String| {
             earlier_listing.tags.contains(tag)
                 || removed_tags.is_some_and(|tags| tags.contains(tag.as_str()))
         };
-        let stays_removed = was_here && item.is_none() && record.tags.iter().all(is_repeated);
+        let may_repeat_all_tags =
+            record.tags.iter().all(is_repeated) || !states_tags && removals.has_gaps;
+        let stays_removed = was_here && item.is_none() && may_repeat_all_tags;
         if is_only_listed && (stays_removed || is_missing && is_obsolete) {
             skipped_versions.insert(record.name());
             return false;
         }
-        if was_here && item.is_some() && is_tagged(record) {
+        if item.is_some() && is_tagged(record) {
             let tags = record.tags.iter().filter(|tag| is_repeated(tag));
             repeated_tags.extend(tags.map(|tag| (repository.clone(), tag.clone())));
         }
@@ -160,10 +164,15 @@ pub(super) fn skip_removed(
 fn is_overruled(ledger: &Ledger, repository: &RepositoryId, tag: &str, version: &str) -> bool {
     let Some(entry) = ledger.tag(repository, tag).next() else { return true };
     let item = ledger.item(&repository.version(entry.version.clone()));
-    // That command marks the version, and gives the tag a hold of its own.
+    // That command marks the version, and gives the tag a hold of its own, whose name a keep of the exact version inherits.
     let owner = tag_owner(&format!("{repository}@{tag}"));
+    let is_of_tag = |hold: &Hold| {
+        hold.owner == owner
+            || hold.owner == HoldOwner::Exact
+                && hold.typed_names.iter().any(|name| tag_owner(name) == owner)
+    };
     *entry.version != *version
-        && item.into_iter().flat_map(Item::holds).any(|hold| hold.owner == owner)
+        && item.into_iter().flat_map(Item::holds).any(is_of_tag)
         && item.into_iter().flat_map(Item::records).any(|record| record.is_retagged)
 }
 

@@ -11,6 +11,7 @@ mod restored_disks;
 mod resumes;
 mod routes;
 mod sample;
+mod site_facts;
 mod space;
 mod updates;
 

@@ -1,8 +1,9 @@
 //! What an import says and spares: moved tags, removed content, dry runs and repairs.
 use std::fs;
-use std::process::Output;
+use std::process::{Command, Output};
 
 use serde_json::{Value, json};
+use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::wait_until;
 
 use super::{KEEP, assert_all_served, rows, second_site, start, warm_each};
@@ -205,5 +206,60 @@ fn a_repair_mends_each_kind_whether_warmed_or_imported() {
             assert_eq!(site.get(&release.path).body, release.payload());
         }
         assert_eq!(import(site, &backup, &["--repair"])["files"], 0);
+    }
+}
+
+#[test]
+fn an_update_leaves_a_removed_tag_alone_at_a_site_without_its_history() {
+    let (services, first) = start();
+    let image = services.publish(Source::Registry, "demo");
+    first.warm(&image.versioned(), &[&image.artifact(), "--keep", "forever"]);
+    let full = save(&first, "full", &["--kept"]);
+    let update = save(&first, "update", &["--kept", "--since", &full]);
+    first.run(&["rm", "docker:org/demo:latest"]);
+    publish(&first, "local", "config");
+    let restored = second_site(&services, &first.export(&["--kept"]), KEEP);
+    assert_eq!(import(&restored, &update, KEEP)["skipped_tags"], json!(["docker:org/demo:latest"]));
+    assert_ne!(restored.get(&image.pointer()).status, 200);
+}
+
+#[test]
+fn a_rollback_outlasts_an_update_by_name_and_a_keep_of_its_commit() {
+    let (_services, site) = start();
+    publish(&site, "m", "good");
+    let good = rows(&site, "huggingface:")[0]["versioned_name"].as_str().unwrap().to_owned();
+    publish(&site, "m", "bad");
+    let full = save(&site, "full", &["huggingface:acme/m"]);
+    let update = site.export(&["huggingface:acme/m", "--since", &full]);
+    for command in [&["tag", &good, "main"][..], &["warm", &good, "--keep", "forever"]] {
+        site.run(command);
+        import(&site, &update, KEEP);
+        assert_eq!(file(&site, "m", "config").unwrap(), "good", "{command:?}");
+    }
+}
+
+#[test]
+fn an_older_node_gets_no_plain_import_in_place_of_a_dry_run_or_a_repair() {
+    let (_services, site) = start();
+    publish(&site, "m", "config");
+    let bundle = site.export(&["--kept"]);
+    for (flag, parameter) in [("--dry-run", "dry_run"), ("--repair", "repair")] {
+        let problem = json!({ "detail": format!("{parameter:?} is not known here; use host") });
+        let older_node = Origin::answering(move |_| {
+            Reply::ok(problem.to_string())
+                .with_status(400)
+                .with("Content-Type: application/problem+json")
+        });
+        let mut command = Command::new(site.command(&[]).get_program());
+        let url = older_node.url();
+        command.args(["--url", &url, "--admin-url", &url, "import", &bundle, flag]);
+        assert_prints(
+            &command.output().unwrap(),
+            1,
+            "nothing is imported, because the node is too old",
+        );
+        let is_plain =
+            |target: &str| target.starts_with("/api/import") && !target.contains(parameter);
+        assert_eq!(older_node.count(|asked| is_plain(&asked.target)), 0);
     }
 }
