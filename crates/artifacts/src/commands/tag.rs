@@ -38,8 +38,8 @@ pub struct TagReport {
     pub tag: String,
     /// When the version's keep ends, in milliseconds since the Unix epoch. `None` means never.
     pub kept_until_ms: Option<u64>,
-    /// Whether the mirror is online, so that clients get the service's version if the service has this tag too.
-    pub follows_service: bool,
+    /// Says which clients do not get the version at once.
+    pub warnings: Vec<String>,
     /// The tag's move, if it led to another version.
     #[serde(flatten)]
     pub tags: TagChanges,
@@ -103,7 +103,11 @@ impl Artifacts {
                     files.filter(|file| item.files().all(|old| old.key != file.key)).collect();
                 addition.hold = Some(hold_for_tag(&name, tag, &hold, time_ms));
                 report.name = hold.name.to_string();
-                report.follows_service |= !artifact.route.settings.offline && !item.is_own();
+                if !artifact.route.settings.offline && !item.is_own() {
+                    report.warnings = vec![format!(
+                        "this mirror is online, so {tag} still follows the service if that has it too; have clients ask for a tag that the service lacks, or set offline = true"
+                    )];
+                }
                 if let HoldEnd::At { time_ms: end_ms, .. } = hold.end {
                     report.kept_until_ms = Some(end_ms);
                 }

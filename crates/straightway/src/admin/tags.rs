@@ -21,5 +21,12 @@ pub(super) async fn answer(
     let extensions = request.extensions().clone();
     let TagRequest { name, tag } = read_json(request).await?;
     let name = node.artifacts.parse_required_name(&name, false)?;
-    json_response(&with_keepalive(&extensions, node.artifacts.tag(&name, &tag, requester)).await?)
+    let mut report =
+        with_keepalive(&extensions, node.artifacts.tag(&name, &tag, requester)).await?;
+    // Ending the pins would give a running download the ranges of two commits.
+    if node.listeners.s3.is_some() && name.kind.is_hub() && !report.tags.is_empty() {
+        let folder = report.name.split_once(':').map_or("", |(_, folder)| folder);
+        report.warnings.push(format!("an S3 client that is reading {tag} stays at its commit until it has paused for 11 minutes; to switch it now, give it another key ID or the folder {folder}/"));
+    }
+    json_response(&report)
 }

@@ -6,8 +6,8 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt as _, Full};
 use straightway_artifacts::commands::{TagReport, TagRequest};
+use straightway_artifacts::keep::messages::KeepEnd;
 
-use super::artifacts::format_date;
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::{escape_controls, print_json, print_line};
@@ -45,17 +45,12 @@ impl TagArgs {
         if global.json {
             print_json(&report)?;
         } else if !global.quiet {
-            let end = match report.kept_until_ms {
-                Some(_) => format!("until {}", format_date(report.kept_until_ms)),
-                None => "forever".to_owned(),
-            };
+            let end = KeepEnd { until_ms: report.kept_until_ms };
             print_line(&format!("{}: tagged {tag}, kept {end}", escape_controls(&report.name)))?;
         }
         tag_changes::report(global, &report.tags);
-        if report.follows_service {
-            eprintln!(
-                "warning: this mirror is online, so {tag} still follows the service if that has it too; have clients ask for a tag that the service lacks, or set offline = true"
-            );
+        for warning in &report.warnings {
+            eprintln!("warning: {}", escape_controls(warning));
         }
         Ok(())
     }

@@ -218,3 +218,33 @@ fn head_has_the_date_of_the_default_branch() {
         assert_eq!(date_of(&site, key_id, "org/own@HEAD"), date_of(&site, key_id, "org/own"));
     }
 }
+
+#[test]
+fn a_rollback_reaches_new_readers_with_a_later_date_and_warns_of_pinned_ones() {
+    let site = Site::offline(&settings(&hub()));
+    let folder = tempfile::tempdir().unwrap();
+    let current = |key_id| {
+        let client = S3Client::signing(&site.node, key_id, "any");
+        let date =
+            elements(&client.request("GET", "?prefix=org/own/", &[]), "LastModified").concat();
+        let head = client.request("HEAD", "org/own/README.md", &[]);
+        (date, head.header("x-repo-commit").unwrap().to_owned())
+    };
+    let [good, bad] = ["one", "two"].map(|text| {
+        std::fs::write(folder.path().join("README.md"), text).unwrap();
+        site.run(&[
+            "import",
+            folder.path().to_str().unwrap(),
+            "--as",
+            "huggingface:org/own",
+            "--keep",
+            "1d",
+        ]);
+        current(text)
+    });
+    let report = site.run(&["tag", "--json", &format!("huggingface:org/own@{}", good.1), "main"]);
+    let (date, commit) = current("new");
+    assert!(commit == good.1 && date > bad.0, "{date} {commit}");
+    assert_eq!(current("two"), bad);
+    assert!(report.contains(&format!("the folder org/own@{commit}/")), "{report}");
+}
