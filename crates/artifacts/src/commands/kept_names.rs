@@ -39,7 +39,10 @@ impl KeptNames {
 
     pub(super) fn from_removal(ledger: &Ledger, name: &ArtifactName, removal: &Removal) -> Self {
         let mut tags = ledger.tag_changes(&Command::Remove(removal.clone()));
-        if let Some(tag) = &name.version {
+        // Clients that name no tag need the default one, so its loss deserves the warning even if the operator has named it.
+        if let Some(tag) =
+            name.version.as_deref().filter(|tag| Some(*tag) != name.kind.default_version())
+        {
             tags.expect_removal(tag);
         }
         let versions =

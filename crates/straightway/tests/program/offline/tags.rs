@@ -175,3 +175,15 @@ fn a_bad_name_or_tag_changes_nothing() {
     refuses(&services.publish(Npm, "demo").versioned(), "a", "neither a model nor an image");
     assert_eq!(site.run(&["history", "--json"]), history);
 }
+
+#[test]
+fn the_removal_of_a_named_tag_warns_only_if_that_is_the_default() {
+    let (services, site) = start();
+    let (_, name) = keep_next(&services, &site, Hub);
+    site.run(&["tag", &name, "rc1"]);
+    keep_next(&services, &site, Hub);
+    for tag in ["main", "rc1"] {
+        let text = messages(&site, &["rm", &format!("huggingface:org/demo@{tag}")]);
+        assert_eq!(text.contains("leads nowhere"), tag == "main", "{text}");
+    }
+}
