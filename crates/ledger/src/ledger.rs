@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::catalog::Catalog;
-use crate::change::{Action, Change, Command, Expiry, Precondition};
+use crate::change::{Action, Change, Command, Expiry, HistoryNote, Precondition};
 use crate::commands::{self, PruneObstacle};
 use crate::effects::Effects;
 use crate::error::LedgerError;
@@ -331,6 +331,13 @@ impl Ledger {
     /// The cost depends on the affected items and tags rather than on the size of the ledger.
     pub fn tag_changes(&self, command: &Command) -> TagChanges {
         commands::tag_changes(&self.catalog, command)
+    }
+
+    /// Prepares a `command` whose tags were only read from the mirror, after the change with the number `since`. Drops the tags that
+    /// another command has overtaken, and those that it would not move, because another command may still move them before it commits.
+    /// Returns the note that names the latter in the history.
+    pub fn drop_stale_tags(&self, command: &mut Command, since: u64) -> HistoryNote {
+        commands::drop_stale_tags(&self.catalog, command, since)
     }
 
     /// Whether a purge may change the ledger.

@@ -183,6 +183,7 @@ impl Artifacts {
     /// were stored, or was kept by an earlier release that wrote no records.
     async fn create_missing_records(&self) -> Result<(), KeepError> {
         let ledger = &self.ledger;
+        let since = ledger.read().last_change_number();
         let has_records = |name: &ArtifactName| {
             RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
         };
@@ -214,7 +215,7 @@ impl Artifacts {
             additions.add_record(&ledger.read(), &route, record, RecordReason::Kept).takes_over =
                 replaced_item;
         }
-        self.commit_additions(additions, &Requester::default()).await
+        self.commit_records(additions, since, &Requester::default()).await
     }
 
     /// Removes a version's record from the ledger once all its files have been evicted. Skips versions that are protected from eviction,

@@ -14,6 +14,7 @@ use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
+use super::keep::TagSource;
 use super::records::{LedgerAdditions, normalize_name, paths_of};
 use crate::bundle::{BundleRepair, ImportReport, OpenBundle, repository_of};
 use crate::error::KeepError;
@@ -277,7 +278,8 @@ impl Artifacts {
             tokio::task::consume_budget().await;
         }
         additions.preconditions = bundle.update.preconditions;
-        let keeps = self.commit_with_lease(lease, additions, &keys_with_bodies).await?;
+        let keeps =
+            self.commit_with_lease(lease, additions, TagSource::Bundle, &keys_with_bodies).await?;
         Ok((ImportReport { tags: keeps.tags.clone(), ..report }, keeps))
     }
 

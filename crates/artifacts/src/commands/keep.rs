@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Addition, File, FileRole, HoldOwner, ItemId, LeaseId, LeasePhase, Ledger, NewHold, Text,
+    Action, Addition, Command, File, FileRole, HistoryNote, Item, ItemId, LeaseId, LeasePhase,
+    Ledger, LedgerError, NewHold, Precondition, TagChange, TagChanges, Text,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
@@ -19,6 +20,15 @@ use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
 use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve, versions_of};
 use crate::ledger::{Requester, run_detached};
 use crate::service::Artifacts;
+
+/// Where a command has got the tags that it adds.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum TagSource {
+    /// The bundle assigns them, wherever they lead now.
+    Bundle,
+    /// The command has read them, so they yield to a command that moves them meanwhile.
+    Mirror,
+}
 
 impl Artifacts {
     /// Atomically creates all keeps (protections from eviction) in `request`, and records the file lists of the stored versions. On
@@ -79,12 +89,8 @@ impl Artifacts {
         let wanted_paths: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
         let mut resolved_paths =
             resolve(Some(&self.keeps), &self.keeps.routes(), &wanted_paths).await;
-        for (hold, paths) in holds.iter().zip(&mut resolved_paths) {
-            // Drop an imported model's branch paths that have no stored response. They need none, because the model's record resolves the
-            // branch to its commit.
-            if lease.is_some() && is_imported_model(&self.ledger.read(), &hold.name) {
-                paths.files.retain(|_, file| file.role != FileRole::Shared || file.stored.name);
-            }
+        for (hold, paths) in holds.iter().zip(&mut resolved_paths).filter(|_| lease.is_some()) {
+            drop_unstored_tag_paths(&self.ledger.read(), &hold.name, paths);
         }
         if let Some((hold, _)) =
             holds.iter().zip(&resolved_paths).find(|(_, paths)| paths.files.is_empty())
@@ -94,7 +100,7 @@ impl Artifacts {
                 hold.name
             )));
         }
-        let warnings = Vec::from_iter(index_warning(&holds, &resolved_paths));
+        let mut warnings = Vec::from_iter(index_warning(&holds, &resolved_paths));
         let has_fetched = lease.is_some();
         let mut lease = match lease {
             Some(id) => self.keeps.resume_lease(requester, LeaseId(id)),
@@ -117,11 +123,19 @@ impl Artifacts {
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
                 )));
             }
-            self.commit_with_lease(&mut lease, additions, &keys_with_bodies).await
+            self.commit_with_lease(&mut lease, additions, TagSource::Mirror, &keys_with_bodies)
+                .await
         };
         let outcome = outcome.await;
         lease.end().await;
-        Ok(KeepList { warnings, ..outcome? })
+        let list = outcome?;
+        warnings.extend(
+            list.tags
+                .listed
+                .iter()
+                .filter_map(|change| shorter_keep_warning(&self.ledger.read(), change)),
+        );
+        Ok(KeepList { warnings, ..list })
     }
 
     /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved_paths` files. Also returns the keys of the files
@@ -132,14 +146,20 @@ impl Artifacts {
         holds: Vec<NewHold>,
         resolved_paths: Vec<ResolvedPaths>,
     ) -> (LedgerAdditions, BTreeSet<Text>) {
-        let settled_tags = settled_tags(&self.ledger.read(), &holds);
+        let mut additions = LedgerAdditions::default();
+        // No stored response says who may read an import, so a record that is built from one must not outlast its removal.
+        for name in holds.iter().filter_map(|hold| hold.name.parse().ok()) {
+            let ledger = self.ledger.read();
+            let imports = exact_items(&ledger, &name)
+                .filter(|(_, item)| item.reason() == RecordReason::Imported);
+            additions.preconditions.extend(imports.map(|(id, _)| Precondition::Item(id.clone())));
+        }
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
         let stems = resolved_paths.iter().flat_map(|paths| paths.files.keys()).collect();
         let records = self.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
             Vec::new()
         });
-        let mut additions = LedgerAdditions::default();
         let mut keys_with_bodies = BTreeSet::new();
         for (hold, paths) in holds.into_iter().zip(resolved_paths) {
             let paths_item = ItemId::Paths(hold.name.clone());
@@ -161,9 +181,7 @@ impl Artifacts {
             });
         }
         for (route, record) in records {
-            let Addition { item, tags, .. } =
-                additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
-            tags.retain(|tag| !settled_tags.contains(&(item.clone(), tag.name.clone())));
+            additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
         }
         (additions, keys_with_bodies)
     }
@@ -174,6 +192,7 @@ impl Artifacts {
         &self,
         lease: &mut CommandLease,
         additions: LedgerAdditions,
+        source: TagSource,
         keys_with_bodies: &BTreeSet<Text>,
     ) -> Result<KeepList, KeepError> {
         let files: Vec<&File> =
@@ -200,30 +219,57 @@ impl Artifacts {
             time_ms = clocks_ms.get(clocks_ms.len() / 2).copied().unwrap_or(time_ms);
         }
         let command = additions.into_command();
-        let tags = self.ledger.read().tag_changes(&command);
-        lease.commit(time_ms, command).await?;
+        let tags = match source {
+            TagSource::Bundle => lease.commit(time_ms, command, HistoryNote::default()).await?,
+            TagSource::Mirror => match self.commit_keep(lease, time_ms, command.clone()).await {
+                // An earlier keep of the version may just have ended with its tags, which the next attempt sets.
+                Err(KeepError::Ledger(LedgerError::Gone(_))) => {
+                    self.commit_keep(lease, time_ms, command).await?
+                }
+                outcome => outcome?,
+            },
+        };
         self.keeps.update_shortages().await;
         let keeps = new_keeps.into_iter().filter_map(|(name, shortage)| {
             Some(KeepSummary { shortage, ..self.keeps.find(&name)? })
         });
         Ok(KeepList { keeps: keeps.collect(), tags, warnings: Vec::new() })
     }
-}
 
-/// Lists the tags that already lead to the versions which `holds` name exactly. Setting them again would undo a command that moves them
-/// before this one commits.
-fn settled_tags(ledger: &Ledger, holds: &[NewHold]) -> BTreeSet<(ItemId, Text)> {
-    let exact_holds = holds.iter().filter(|hold| hold.owner == HoldOwner::Exact);
-    let mut tags = BTreeSet::new();
-    for name in exact_holds.filter_map(|hold| hold.name.parse::<ArtifactName>().ok()) {
-        for (id, _) in versions_of(ledger, &name) {
-            if matches!(id, ItemId::Version(_, version) if name.version.as_deref() == Some(&**version))
-            {
-                tags.extend(ledger.tags_at(id).map(|tag| (id.clone(), tag.clone())));
+    async fn commit_keep(
+        &self,
+        lease: &mut CommandLease,
+        time_ms: u64,
+        mut command: Command,
+    ) -> Result<TagChanges, KeepError> {
+        let note = self.ledger.read().drop_stale_tags(&mut command, lease.id.0);
+        lease.commit(time_ms, command, note).await
+    }
+
+    /// Commits records that were built after the change with the number `since`. They must create no keeps, because no lease protects
+    /// their files.
+    pub(super) async fn commit_records(
+        &self,
+        mut additions: LedgerAdditions,
+        since: u64,
+        requester: &Requester,
+    ) -> Result<(), KeepError> {
+        if additions.entries.is_empty() {
+            return Ok(());
+        }
+        // No command reports this change, so it moves no tag to a version that an earlier one has kept.
+        for Addition { item, tags, .. } in &mut additions.entries {
+            let ledger = self.ledger.read();
+            let is_kept =
+                ledger.item(item).is_some_and(|item| item.is_held() && item.is_recorded());
+            if let Some(repository) = item.repository().filter(|_| is_kept) {
+                tags.retain(|tag| ledger.tag(repository, &tag.name).next().is_none());
             }
         }
+        let mut command = additions.into_command();
+        self.ledger.read().drop_stale_tags(&mut command, since);
+        self.ledger.commit(requester.stamp(now_ms()), Action::Commit(None, command)).await.map(drop)
     }
-    tags
 }
 
 /// Warns of kept paths whose content the service can replace. A version needs no warning, because its record outlasts its index.
@@ -263,13 +309,46 @@ fn removed_version<'a>(
     Some(&removed.item)
 }
 
-fn is_imported_model(ledger: &Ledger, name: &str) -> bool {
-    let Ok(name) = name.parse::<ArtifactName>() else { return false };
-    name.kind.is_hub()
-        && versions_of(ledger, &name).any(|(id, item)| {
-            matches!(id, ItemId::Version(_, commit) if name.version.as_deref() == Some(&**commit))
-                && item.reason() == RecordReason::Imported
-        })
+/// Drops the paths of a branch or tag that have no stored response, if `import` or `tag` may have set it. The ledger answers for those.
+fn drop_unstored_tag_paths(ledger: &Ledger, name: &str, paths: &mut ResolvedPaths) {
+    let Some(name) = name.parse::<ArtifactName>().ok().filter(|name| name.kind.has_blobs()) else {
+        return;
+    };
+    let is_assigned = |(_, item): (_, &Item)| {
+        item.reason() == RecordReason::Imported || item.records().any(|record| record.is_retagged)
+    };
+    let is_by_tag = |file: &File| {
+        let reference =
+            file.key.rsplit_once('/').filter(|(folder, _)| folder.ends_with("/manifests"));
+        name.kind.is_hub() || reference.is_some_and(|(_, reference)| !reference.contains(':'))
+    };
+    if exact_items(ledger, &name).any(is_assigned) {
+        paths.files.retain(|_, file| {
+            file.role != FileRole::Shared || file.stored.name || !is_by_tag(file)
+        });
+    }
+}
+
+/// Finds the version that `name` names exactly, at each mirror that has it.
+fn exact_items<'a>(
+    ledger: &'a Ledger,
+    name: &'a ArtifactName,
+) -> impl Iterator<Item = (&'a ItemId, &'a Item)> {
+    versions_of(ledger, name).filter(move |(id, _)| {
+        matches!(id, ItemId::Version(_, version) if name.version.as_deref() == Some(&**version))
+    })
+}
+
+/// Warns if a tag has moved to a version whose keep ends sooner, because the earlier version is now open to `prune`.
+fn shorter_keep_warning(ledger: &Ledger, change: &TagChange) -> Option<String> {
+    let TagChange { name, tag, from, to, .. } = change;
+    let end_of = |version: &str| {
+        let exact_name = format!("{name}@{version}").parse::<ArtifactName>().ok()?;
+        exact_items(ledger, &exact_name).filter_map(|(_, item)| item.held_until()).max()
+    };
+    (end_of(to.as_deref()?) < end_of(from)).then(|| {
+        format!("{tag} of {name} is now kept for a shorter time than its earlier version {from}, which prune may remove; keep it for longer if others need it")
+    })
 }
 
 /// Builds the hold, the ledger entry that protects the requested files from eviction. The names are redacted because they appear in

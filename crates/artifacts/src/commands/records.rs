@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Action, Addition, Command, ItemId, Ledger, MirrorAddress, MirrorId, NewTag, Precondition,
-    Record, RepositoryId, Text, VersionVector,
+    Addition, Command, ItemId, Ledger, MirrorAddress, MirrorId, NewTag, Precondition, Record,
+    RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{ArtifactName, PRESETS};
 use straightway_proxy::Route;
-use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::BundleOperator;
 
@@ -51,6 +50,7 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<(), KeepError>> {
         Box::pin(async move {
             self.ledger.require_current().await?;
+            let since = self.ledger.read().last_change_number();
             let records = self.build_records(operator, names, &BTreeSet::new()).await?;
             let wanted_paths: Vec<_> = records
                 .iter()
@@ -65,23 +65,8 @@ impl Artifacts {
                     .add_record(&self.ledger.read(), &route, record, RecordReason::Chosen)
                     .files = paths.files.into_values().collect();
             }
-            self.commit_additions(additions, requester).await
+            self.commit_records(additions, since, requester).await
         })
-    }
-
-    /// Commits `additions` to the ledger without first protecting their files from eviction. Use this only for additions that create no
-    /// keeps.
-    pub(crate) async fn commit_additions(
-        &self,
-        additions: LedgerAdditions,
-        requester: &Requester,
-    ) -> Result<(), KeepError> {
-        if !additions.entries.is_empty() {
-            self.ledger
-                .commit(requester.stamp(now_ms()), Action::Commit(None, additions.into_command()))
-                .await?;
-        }
-        Ok(())
     }
 
     /// Builds the records (file lists and metadata) of the stored versions that match `names`.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use straightway_ledger::{
-    Action, Command, Discard, Expiry, File, LeaseId, LeasePhase, LedgerError, Removal,
+    Action, Command, Discard, Expiry, File, HistoryNote, LeaseId, LeasePhase, LedgerError, Removal,
+    TagChanges,
 };
 use straightway_proxy::clock::now_ms;
 use tokio::time::{sleep, timeout};
@@ -136,12 +137,20 @@ impl CommandLease {
     }
 
     /// Commits `command` to the ledger and ends the lease. Any eviction protection that the command sets is timed from `time_ms`.
-    pub(crate) async fn commit(&mut self, time_ms: u64, command: Command) -> Result<(), KeepError> {
+    /// Returns the tags that it has moved.
+    pub(crate) async fn commit(
+        &mut self,
+        time_ms: u64,
+        command: Command,
+        note: HistoryNote,
+    ) -> Result<TagChanges, KeepError> {
+        let tags = self.leases.ledger.read().tag_changes(&command);
         let action = Action::Commit(Some(self.id), command);
-        let commit = self.leases.ledger.commit(self.requester.stamp(time_ms), action);
+        let commit =
+            self.leases.ledger.commit(self.requester.stamp(time_ms).with_note(note), action);
         self.renew_during(Box::pin(commit)).await?;
         self.is_disarmed = true;
-        Ok(())
+        Ok(tags)
     }
 
     /// Ends the lease, unless it was already committed or handed to a client. If the ledger write fails, a background task later ends the

@@ -39,6 +39,7 @@ mod run;
 mod scenario;
 mod site;
 mod strays;
+mod tags;
 mod updates;
 mod upkeep;
 mod verify;

@@ -244,6 +244,6 @@ impl<'a> Forecast<'a> {
 }
 
 /// False for packages, whose tags lead to their highest version whatever a command does.
-fn has_movable_tags(repository: &RepositoryId) -> bool {
+pub(super) fn has_movable_tags(repository: &RepositoryId) -> bool {
     repository.mirror.preset().is_some_and(Preset::has_blobs)
 }

@@ -2,6 +2,7 @@
 mod add;
 mod forecast;
 mod merge;
+mod observed_tags;
 mod prune;
 mod purge;
 mod remove;
@@ -9,6 +10,7 @@ mod report;
 
 pub(crate) use add::check_preconditions;
 pub(crate) use forecast::tag_changes;
+pub(crate) use observed_tags::drop_stale_tags;
 pub use prune::PruneObstacle;
 pub(crate) use prune::find_obstacle;
 pub(crate) use purge::{may_affect_ledger, purged_items};

@@ -78,3 +78,21 @@ fn a_long_report_is_cut_after_its_warnings() {
     assert_eq!(lines[100], "and 51 more of the tags");
     assert!(lines[101].starts_with("warning: main of huggingface:z goes back"));
 }
+
+#[test]
+fn a_keep_yields_only_to_an_import_or_a_later_version_that_overtakes_it() {
+    for (meanwhile, kept, expected) in [
+        (version("m@2").imported(), "m@3", "2"),
+        (version("m@2"), "m@1", "2"),
+        (version("m@2"), "m@3", "3"),
+        (version("other@1"), "m@0", "0"),
+    ] {
+        let mut site = Site::with(1, [version("m@0"), version("m@1").imported()]);
+        let since = site.last_change_number();
+        site.add(meanwhile);
+        let mut keep = adding([version(kept)]);
+        site.drop_stale_tags(&mut keep, since);
+        site.run(keep);
+        assert_eq!(site.main_of("m")[0], expected, "{kept}");
+    }
+}

@@ -5,4 +5,5 @@ mod http;
 pub(crate) mod machine;
 pub(crate) mod routes;
 pub(crate) mod start;
+mod tags;
 pub(crate) mod views;

@@ -148,3 +148,13 @@ fn only_an_index_that_is_kept_by_its_path_is_said_to_change() {
         assert_eq!(text.contains("can change"), can_change, "{text}");
     }
 }
+
+#[test]
+fn a_branch_that_moves_to_a_shorter_keep_gets_a_warning() {
+    let (hub, site) = hub_and_site();
+    for (number, time, is_shorter) in [(1, "forever", false), (2, "1d", true), (3, "2d", false)] {
+        push(&hub, number, &FILES);
+        let text = said(&site, &["warm", MODEL, "--keep", time]);
+        assert_eq!(text.contains("for a shorter time"), is_shorter, "{text}");
+    }
+}

@@ -177,6 +177,16 @@ fn a_bad_name_or_tag_changes_nothing() {
 }
 
 #[test]
+fn warming_some_files_without_a_keep_leaves_a_rollback_in_the_backup() {
+    let (services, site) = start();
+    let (good, name) = keep_next(&services, &site, Hub);
+    keep_next(&services, &site, Hub);
+    site.run(&["tag", &name, "main"]);
+    site.warm(&good.artifact(), &["--include", "*.json"]);
+    second_site(&services, &site.export(&["--kept"]), KEEP).serves_as_newest(&good);
+}
+
+#[test]
 fn the_removal_of_a_named_tag_warns_only_if_that_is_the_default() {
     let (services, site) = start();
     let (_, name) = keep_next(&services, &site, Hub);
@@ -185,5 +195,19 @@ fn the_removal_of_a_named_tag_warns_only_if_that_is_the_default() {
     for tag in ["main", "rc1"] {
         let text = messages(&site, &["rm", &format!("huggingface:org/demo@{tag}")]);
         assert_eq!(text.contains("leads nowhere"), tag == "main", "{text}");
+    }
+}
+
+#[test]
+fn a_tag_that_only_this_site_has_can_be_kept() {
+    for (source, separator) in [(Hub, '@'), (Registry, ':')] {
+        let (services, mut site) = start();
+        let (release, name) = keep_next(&services, &site, source);
+        site.run(&["tag", &name, "approved"]);
+        let approved = format!("{}{separator}approved", release.artifact());
+        site.warm(&approved, KEEP);
+        site.go_offline();
+        site.warm(&approved, KEEP);
+        site.run(&["verify", &release.artifact()]);
     }
 }
