@@ -42,6 +42,12 @@ impl WarmSummary {
         self.failed == 0 && self.not_stored.files == 0
     }
 
+    /// When the first of the created keeps ends. `None` if there are none.
+    pub fn earliest_end(&self) -> Option<KeepEnd> {
+        let until_ms = self.kept.as_ref()?.iter().filter_map(|keep| keep.kept_until_ms).min();
+        Some(KeepEnd { until_ms })
+    }
+
     /// Formats one output line for each keep (eviction exemption) that was created or released.
     pub fn keep_lines(&self) -> impl Iterator<Item = String> {
         let kept_lines = self.kept.iter().flatten().map(|keep| {

@@ -25,12 +25,14 @@ use crate::http::problem::Problem;
 use crate::http::warming::mirror_path;
 use crate::state::NodeState;
 use crate::state::warm_jobs::{JobState, WarmJob};
-use crate::warm::{InProcessTransport, parse_keep_time};
+use crate::warm::{InProcessTransport, minutes_warning, parse_keep_time};
 
 /// Maximum number of files that one job fetches concurrently.
 const MAX_CONCURRENT_FILES: usize = 4;
 /// Once a job's error message reaches this length, no more failures are appended to it.
 const MAX_ERROR_BYTES: usize = 4096;
+/// Maximum number of warnings that a job lists. The log has all.
+const MAX_WARNINGS: usize = 20;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -65,6 +67,7 @@ async fn start(
     let token = member_token(node, request.headers());
     let fallback_host = default_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;
+    let unit_warning = keep.as_deref().and_then(minutes_warning);
     let keep = keep.as_deref().map(parse_keep_time).transpose();
     let keep = keep.map_err(|reason| bad_request(format!("keep is faulty; {reason}")))?;
     if host.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
@@ -90,6 +93,7 @@ async fn start(
     let thread = thread.ok_or_else(|| Problem::busy("the node is stopping"))?;
     let job = node.warm_jobs.add(targets.iter().map(ToString::to_string).collect());
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
+    job.lock().warnings.extend(unit_warning);
     let mut response = json_response(&*job.lock())?;
     *response.status_mut() = StatusCode::ACCEPTED;
     thread.spawn(run(transport, targets, keep, job).boxed());
@@ -121,6 +125,8 @@ async fn run(
     tracing::info!(job = job.id, names = ?job.names, error = job.error, "warm: {summary}");
     job.state = if summary.is_success() { JobState::Done } else { JobState::Failed };
     job.bytes = job.bytes.or(Some(job.done_bytes));
+    job.kept = summary.earliest_end();
+    job.tags = summary.tags;
 }
 
 /// Returns the default `host:port` for warming: the host from the admin request's `Host` header, with the data listener's port.
@@ -173,5 +179,9 @@ impl WarmObserver for JobProgress<'_> {
 
     fn warn(&self, text: &str) {
         tracing::warn!("{text}");
+        let mut job = self.0.lock();
+        if job.warnings.len() < MAX_WARNINGS {
+            job.warnings.push(text.to_owned());
+        }
     }
 }

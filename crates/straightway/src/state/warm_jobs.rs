@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::Serialize;
+use straightway_artifacts::TagChanges;
+use straightway_artifacts::keep::messages::KeepEnd;
 use tokio::sync::Semaphore;
 
 /// Maximum number of warm jobs that download concurrently. More would hardly be faster, and would evict each other's files.
@@ -24,6 +26,14 @@ pub(crate) struct WarmJob {
     pub(crate) done_bytes: u64,
     /// The job's error messages, one per line, or `None` if nothing has failed. Further errors are dropped once a size limit is reached.
     pub(crate) error: Option<String>,
+    /// The first warnings that `warm` would print, apart from those of `tags`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+    /// When the first of the job's keeps ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) kept: Option<KeepEnd>,
+    #[serde(flatten)]
+    pub(crate) tags: TagChanges,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -69,6 +79,9 @@ impl WarmJobs {
             bytes: None,
             done_bytes: 0,
             error: None,
+            warnings: Vec::new(),
+            kept: None,
+            tags: TagChanges::default(),
         };
         entries.push_front(Arc::new(Mutex::new(job)));
         entries.front().cloned()

@@ -3,7 +3,7 @@ import { go, here } from "./address.js";
 import { ask, missingFrom, withQuery } from "./api.js";
 import { $, badge, breakable, button, element, meter, row, say, tell, update } from "./dom.js";
 import { bytes, count, sentence, shortened } from "./format.js";
-import { keptWarning } from "./kept.js";
+import { keptWarning, tagSentences } from "./kept.js";
 import { isTagged, nameOf, withoutVersion } from "./names.js";
 import { Poll } from "./poll.js";
 import { share } from "./results.js";
@@ -33,11 +33,13 @@ export const watchJobs = new Poll(PAUSE_MS, async (signal) => {
   states = new Map(jobs.map(({ id, state }) => [id, state]));
 });
 
-function jobCells({ names, state, bytes: whole, done_bytes: done, error }) {
-  const errors = (error?.split("\n") ?? []).map((line) => element("p", "note", sentence(line)));
+function jobCells(job) {
+  const { names, state, bytes: whole, done_bytes: done, error, warnings = [] } = job;
+  const errors = (error?.split("\n") ?? []).map((line) => sentence(line));
+  const notes = [...errors, ...warnings.map((text) => `Warning: ${text}.`), ...tagSentences(job)].map((text) => element("p", "note", text));
   const progress = element("span", "filled", meter(share(done, whole) ?? 0), whole ? `${bytes(done)} of ${bytes(whole)}` : bytes(done));
   const outcome = { done: badge("done", "ok"), failed: badge("failed", "failing") }[state];
-  return [[...breakable(names.map((name) => shortened(name)).join(", ")), ...errors], outcome ?? progress];
+  return [[...breakable(names.map((name) => shortened(name)).join(", ")), ...notes], outcome ?? progress];
 }
 
 async function warm(names, keep) {
@@ -89,8 +91,8 @@ function confirmKeep(artifact) {
 function confirmRelease(artifact) {
   const risk = artifact.offline ? " Only an import brings it back then." : "";
   confirm("Release", artifact, `It stays in the cache, and may be evicted like everything else.${risk}`, async () => {
-    const { keeps } = await ask(withQuery("/api/keeps", { name: artifact.versioned_name }), { method: "DELETE" });
-    tell(keeps.length ? "Released." : "It has no keep of its own. Its files are kept under another name.");
+    const answer = await ask(withQuery("/api/keeps", { name: artifact.versioned_name }), { method: "DELETE" });
+    tell(answer.keeps.length ? ["Released.", ...tagSentences(answer)].join(" ") : "It has no keep of its own. Its files are kept under another name.");
   });
 }
 

@@ -1,4 +1,8 @@
 //! The keep of a branch or tag carries over the earlier choice of files, and says what it has done.
+use serde_json::json;
+use straightway_testing::http::Client;
+use straightway_testing::wait_until;
+
 use super::{KEEP, second_site, start};
 use crate::origins::kinds::sha256;
 use crate::origins::publisher::Publisher;
@@ -147,6 +151,31 @@ fn only_an_index_that_is_kept_by_its_path_is_said_to_change() {
         let text = keep(&site, &name, &[]);
         assert_eq!(text.contains("can change"), can_change, "{text}");
     }
+}
+
+#[test]
+fn a_job_of_the_node_reports_its_warnings_its_end_and_the_tag_that_it_moves() {
+    let (hub, site) = hub_and_site();
+    push(&hub, 1, &FILES);
+    keep(&site, MODEL, &["--include", "q2"]);
+    let commit = push(&hub, 2, &["q4"]);
+    let ask = |method, body: Option<&[u8]>| {
+        Client::connect(site.node.admin)
+            .unwrap()
+            .request(method, "/api/warm", &[], body)
+            .unwrap()
+            .json()
+    };
+    let started =
+        ask("POST", Some(json!({ "names": [MODEL], "keep": "6m" }).to_string().as_bytes()));
+    assert!(started["warnings"].to_string().contains("not months"), "{started}");
+    wait_until("the job ends", || ask("GET", None)["jobs"][0]["state"] != "running");
+    let job = ask("GET", None)["jobs"][0].take();
+    assert!(job["warnings"].to_string().contains("no longer lists q2"), "{job}");
+    assert!(job["kept"]["until_ms"].is_u64() && job["tag_changes"][0]["to"] == commit, "{job}");
+
+    keep(&site, MODEL, &[]);
+    assert!(site.run(&["history", "-n", "1", "--json"]).contains("\"main\""));
 }
 
 #[test]
