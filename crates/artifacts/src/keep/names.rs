@@ -1,14 +1,14 @@
 //! Finds the holds (the ledger entries that keep a version) that a name refers to. It does no I/O.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{
-    Addition, Hold, HoldEnd, HoldOwner, HoldSelector, Item, ItemId, Ledger, NewHold, Precondition,
-    Removal, Text,
+    Addition, FileRole, Hold, HoldEnd, HoldOwner, HoldSelector, Item, ItemId, Ledger, NewHold,
+    Precondition, Removal, Text,
 };
 use straightway_mirrors::{ArtifactName, HubRequest};
 
 use super::views::versions_of;
-use crate::inventory::{Artifact, RemovalPlan};
+use crate::inventory::{Artifact, ArtifactFile, RemovalPlan};
 use crate::ledger::tag_owner;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
@@ -147,6 +147,7 @@ pub(crate) fn add_removed(
     plan: &RemovalPlan,
 ) -> Vec<String> {
     let to_remove = &plan.artifacts;
+    removal.items.extend(path_keeps_of(ledger, to_remove));
     let mut tagged_items = Vec::new();
     let candidates: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
     for (id, item) in candidates {
@@ -192,6 +193,24 @@ pub(crate) fn add_removed(
         removal.items.extend(tagged_items.pop().cloned());
     }
     tagged_items.into_iter().map(ToString::to_string).collect()
+}
+
+/// Finds the keeps that are named by a path, and have no other content than a file of the packages among `artifacts`.
+fn path_keeps_of(ledger: &Ledger, artifacts: &[Artifact]) -> Vec<ItemId> {
+    let packages = artifacts.iter().filter(|artifact| !artifact.name.kind.has_blobs());
+    let stems: BTreeSet<_> =
+        packages.flat_map(|package| &package.files).filter_map(ArtifactFile::stem).collect();
+    let keeps = ledger.paths().filter(|(_, item)| {
+        let Some(package) = item.files().find(|file| stems.contains(&*file.key)) else {
+            return false;
+        };
+        let mut content =
+            item.files().filter(|file| file.role != FileRole::Document && file.bytes > 0);
+        // The key of a wheel's metadata begins with that of the wheel.
+        item.holds().all(|hold| hold.name.starts_with('/'))
+            && content.all(|file| file.key.starts_with(&*package.key))
+    });
+    keeps.map(|(id, _)| id.clone()).collect()
 }
 
 /// Selects the holds that end with the branch or tag `tag` of a version that stays.

@@ -187,3 +187,16 @@ fn a_branch_that_moves_to_a_shorter_keep_gets_a_warning() {
         assert_eq!(text.contains("for a shorter time"), is_shorter, "{text}");
     }
 }
+
+#[test]
+fn the_removal_of_a_package_ends_the_keep_of_its_path() {
+    for source in [Source::Npm, Source::PyPi] {
+        let (services, site) = start();
+        let [removed, other] = [(); 2].map(|()| services.publish(source, "demo"));
+        site.serves(&removed);
+        keep(&site, &removed.path, &[&other.path]);
+        site.run(&["rm", &removed.versioned()]);
+        let list = Client::connect(site.node.admin).unwrap().get("/api/keeps").unwrap().json();
+        assert!(list["keeps"][0]["name"] == other.path && list["keeps"][1].is_null(), "{list}");
+    }
+}
