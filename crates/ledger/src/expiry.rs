@@ -13,6 +13,7 @@ pub const LEASE_TTL: Duration = Duration::from_mins(5);
 const GRACE_DIVISOR: u64 = 100;
 /// Maximum grace period before an expired hold is released.
 const MAX_GRACE: Duration = Duration::from_hours(24);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Detects expired holds and leases. A hold protects files from eviction until a deadline, and a lease for as long as it is renewed.
 ///
@@ -38,6 +39,11 @@ impl ExpiryTracker {
             self.first_seen.insert(expiry, first_seen);
         }
         due_expiries
+    }
+
+    /// The pause after [`Self::due`] that keeps its share of a core small, although many holds can be in their grace period for hours.
+    pub fn pause(&self) -> Duration {
+        Duration::from_millis(self.first_seen.len() as u64 / 2).min(MAX_PAUSE)
     }
 }
 

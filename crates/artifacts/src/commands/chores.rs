@@ -52,6 +52,7 @@ impl Artifacts {
         let mut ledger_changes = ledger.copy.change_sender.subscribe();
         let mut expiry_watch = ExpiryTracker::default();
         let started_at = Instant::now();
+        let mut next_look = started_at;
         loop {
             while !ledger.read().has_deadlines() {
                 drop(ledger_changes.changed().await);
@@ -64,7 +65,11 @@ impl Artifacts {
                 expiry_watch = ExpiryTracker::default();
                 continue;
             }
+            if Instant::now() < next_look {
+                continue;
+            }
             if expiry_watch.due(&ledger.read(), now_ms(), started_at.elapsed()).is_empty() {
+                next_look = Instant::now() + expiry_watch.pause();
                 continue;
             }
             // Check again against the median of the members' clocks, so that one fast clock cannot expire entries early.
