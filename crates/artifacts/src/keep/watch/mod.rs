@@ -94,6 +94,9 @@ async fn run_job(keeps: &Keeps, job: WatchJob) -> JobOutcome {
     let started_at = Instant::now();
     match job {
         WatchJob::LossScan(scan) => {
+            // A change holds the lock until it has deleted its files. An earlier trial would still get them, and is not repeated.
+            drop(keeps.ledger.copy.freeze().await);
+            let started_at = Instant::now();
             let step = census::scan_for_damage(keeps, &scan)
                 .await
                 .inspect_err(|error| tracing::debug!(%error, "the scan for lost files failed"))
