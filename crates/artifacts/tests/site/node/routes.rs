@@ -100,7 +100,7 @@ impl MirrorSettings {
                 route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN));
             }
             Setting::CaFile | Setting::ClientCert | Setting::TlsName => {
-                route.tls = Some(Arc::new(self.tls()))
+                route.tls = Some(Arc::new(self.tls()));
             }
             Setting::Proxy => {
                 route.proxy = Some(Arc::new(self.service_url.parse().expect("a proxy")));

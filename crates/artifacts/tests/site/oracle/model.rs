@@ -185,9 +185,10 @@ impl Model {
     /// Each version stays whole or goes wholly. Those of the tags and of a lock stay.
     fn after_pruning(&self, repository: Repository) -> Vec<Self> {
         // `warm` may have moved the tag to the service's version, and that of a package may have risen.
-        let tagged = self.tags.get(&repository).filter(|tagged| match repository {
-            Repository::Package => tagged.number + 1 == VERSIONS,
-            _ => {
+        let tagged = self.tags.get(&repository).filter(|tagged| {
+            if repository == Repository::Package {
+                tagged.number + 1 == VERSIONS
+            } else {
                 let mut others = repository.versions().filter(|other| other != *tagged);
                 !self.fetched_by_tag.contains(&repository)
                     && !others.any(|other| self.tagged_by_service.contains(&other))
