@@ -37,9 +37,9 @@ impl MirrorFetch<'_> {
         // A gateway revokes a login by answering with a page of its own.
         if mirror_request.is_private()
             && (ResponseDirectives::of(headers, &[]).no_store
-                || stored
-                    .as_ref()
-                    .is_some_and(|stored| stored.get(CONTENT_TYPE) != headers.get(CONTENT_TYPE)))
+                || stored.as_ref().is_some_and(|stored| {
+                    is_text(headers) && stored.get(CONTENT_TYPE) != headers.get(CONTENT_TYPE)
+                }))
         {
             return Ok(false);
         }
@@ -90,6 +90,11 @@ impl MirrorFetch<'_> {
         let urls = [self.mirror_request.key().to_owned()];
         source.are_stored(&urls).await.contains(&true)
     }
+}
+
+fn is_text(headers: &HeaderMap) -> bool {
+    let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    media_type.is_none_or(|name| ["text/", "json", "xml"].iter().any(|part| name.contains(part)))
 }
 
 /// Equal digests prove nothing, because the new one may come from a page on which the node has stated the kept one.

@@ -180,14 +180,16 @@ fn other_bytes_do_not_take_the_place_of_a_lost_file() {
 #[test]
 fn a_private_file_stays_for_its_login_until_that_is_refused() {
     let (service, site) = WHEEL.start(true);
-    let publish = |body: &'static str| {
+    let publish = |body: &'static str, subtype: &'static str| {
         WHEEL.publish(&service, body, true);
         service.decides(WHEEL.file, move |asked| match asked.field("authorization") {
-            Some(_) => Reply::ok(body).with(format!("etag: \"{}\"", sha256(body.as_bytes()))),
+            Some(_) => Reply::ok(body)
+                .with(format!("content-type: application/{subtype}"))
+                .with(format!("etag: \"{}\"", sha256(body.as_bytes()))),
             None => Reply::status(401),
         });
     };
-    publish(OLD);
+    publish(OLD, "zip");
     let ann = with_login(&site, "Bearer ann");
     WHEEL.assert_installs(&ann, OLD);
     wait_until_idle(&site.node);
@@ -199,7 +201,7 @@ fn a_private_file_stays_for_its_login_until_that_is_refused() {
         admin.request("POST", "/api/keeps", &[], Some(body.as_bytes())).unwrap().status,
         200
     );
-    publish(NEW);
+    publish(NEW, "octet-stream");
     for _ in 0..2 {
         assert_eq!(WHEEL.pull(&ann)[1], OLD);
         WHEEL.assert_installs(&with_login(&site, "Bearer bob"), NEW);
