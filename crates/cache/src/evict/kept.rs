@@ -31,9 +31,9 @@ pub(super) struct KeptSegments<'a> {
     /// The total space by which protected key prefixes exceed their allowances (about 125 % of their declared sizes). This is the sum of
     /// [`Self::excess_of`].
     total_excess: u64,
-    /// The total space that protected key prefixes use above their declared sizes, but within the permitted margin of about 25 %. Zero
+    /// The total space that protected key prefixes use above their declared sizes, but within the permitted margin of about 25 %. `None`
     /// until the cache runs out of space and [`Self::lower_excess_tolerance`] computes it.
-    used_margins: u64,
+    used_margins: Option<u64>,
 }
 
 /// A summary of the kept (unevictable) objects in one segment.
@@ -55,7 +55,7 @@ impl<'a> KeptSegments<'a> {
             by_first_region: HashMap::new(),
             stem_weights: HashMap::new(),
             total_excess: 0,
-            used_margins: 0,
+            used_margins: None,
         }
     }
 
@@ -76,8 +76,8 @@ impl<'a> KeptSegments<'a> {
             .into_iter()
             .filter(|stem| new_table.declared_size(*stem).is_none())
             .collect();
-        if self.used_margins > 0 {
-            self.used_margins = if released_stems.is_empty() { self.sum_of_margins() } else { 0 };
+        if self.used_margins.is_some() {
+            self.used_margins = released_stems.is_empty().then(|| self.sum_of_margins());
         }
         self.forget_maybe_unkept(&released_stems);
     }
@@ -88,17 +88,16 @@ impl<'a> KeptSegments<'a> {
         // Act only if protected objects really fill the file. Space may also be short because readers pin the other segments, which does
         // not justify evicting a protected object.
         if self.total_excess > self.catalog.max_kept_bytes() / 16 && self.is_nearly_filling_file() {
-            self.used_margins = self.sum_of_margins();
+            self.used_margins = Some(self.sum_of_margins());
             self.forget_maybe_unkept(&HashSet::new());
         }
     }
 
-    /// Whether segments excluded from eviction take more than 5/6 of the file. That is well above the 3/4 that may be reserved for
-    /// protected objects.
+    /// Whether the segments for protected objects take more than 5/6 of the file. That is well above the 3/4 that may be reserved for
+    /// them. Those that are not set aside count too, because the waiting writer's own parts may keep them from that.
     fn is_nearly_filling_file(&self) -> bool {
         let map = &self.segments.space.lock().map;
-        let segments =
-            self.by_first_region.keys().filter_map(|first_region| map.segment(*first_region));
+        let segments = map.segments().filter(|segment| segment.kind.is_kept());
         let regions: u64 = segments.map(|segment| u64::from(segment.region_count)).sum();
         regions * 6 > u64::from(self.catalog.layout.regions) * 5
     }
@@ -288,8 +287,10 @@ impl<'a> KeptSegments<'a> {
     fn tolerated_excess(&self) -> u64 {
         let claimed_weight = self.table.as_ref().map_or(0, |table| self.weight(table.claimed()));
         let limit = self.catalog.max_kept_bytes();
-        // Cap the margins at the unreserved part of the limit, so that they never use up the extra sixteenth that is tolerated above it.
-        let margins = self.used_margins.min(limit.saturating_sub(claimed_weight));
-        (limit / 16 * 17).saturating_sub(claimed_weight + margins)
+        let usual = (limit / 16 * 17).saturating_sub(claimed_weight);
+        // A cache that has run full tolerates only what the limit has room for. A sixteenth remains for slightly wrong sizes.
+        self.used_margins.map_or(usual, |margins| {
+            limit.saturating_sub(claimed_weight + margins).max(limit / 16).min(usual)
+        })
     }
 }

@@ -397,7 +397,8 @@ impl<'a> Reclaimer<'a> {
         let may_empty = has_room && !segment_eviction.may_hide_kept;
         if may_empty {
             segments.pins.mark_draining(segment_eviction.segment.first_region);
-            segments.space.lock().map.set_copying_live(segment_eviction.is_compaction);
+            let must_finish = segment_eviction.is_compaction || segment_eviction.kept_bytes > 0;
+            segments.space.lock().map.set_copying_live(must_finish);
             self.evacuator.run(segment_eviction);
             segments.space.lock().map.set_copying_live(false);
         }

@@ -1,20 +1,28 @@
 //! Keeps on a real file: what stays, what that costs, and the limits.
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use straightway_testing::PATIENCE;
 
 use crate::device::file::FileAccess;
 use crate::device::{CacheFile, Device};
 use crate::open::open_on;
+use crate::segment::space::SegmentClass;
 use crate::{CacheBuilder, CacheError, Keep, KeepStem, ManualClock, Purge, RawDiskCache};
 
 const MIB: u64 = 1 << 20;
 
 /// A file that counts its written bytes. Its flushes do nothing, because no power fails here.
-struct Counting(CacheFile, Arc<AtomicU64>);
+struct Counting(CacheFile, Arc<Writes>);
+
+#[derive(Default)]
+struct Writes {
+    bytes: AtomicU64,
+    /// Runs before each write of the eviction thread.
+    before_copy: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
 
 impl Device for Counting {
     fn len(&self) -> u64 {
@@ -26,7 +34,12 @@ impl Device for Counting {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
-        self.1.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+        self.1.bytes.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+        if let Some(before_copy) = self.1.before_copy.get()
+            && std::thread::current().name() == Some("sw-reclaim")
+        {
+            before_copy();
+        }
         self.0.write_at(buffer, offset)
     }
 
@@ -39,7 +52,7 @@ struct Fixture {
     cache: RawDiskCache,
     builder: CacheBuilder,
     clock: Arc<ManualClock>,
-    written: Arc<AtomicU64>,
+    written: Arc<Writes>,
     stored: AtomicU64,
     _dir: tempfile::TempDir,
 }
@@ -56,7 +69,7 @@ impl Fixture {
         Self { cache, builder, clock, written, stored: 0.into(), _dir: dir }
     }
 
-    fn open(builder: &CacheBuilder, written: &Arc<AtomicU64>) -> RawDiskCache {
+    fn open(builder: &CacheBuilder, written: &Arc<Writes>) -> RawDiskCache {
         let file = CacheFile::open_existing(&builder.path, FileAccess { portable: true });
         let device = Arc::new(Counting(file.expect("a file"), written.clone()));
         open_on(builder.clone(), device).and_then(RawDiskCache::start).expect("opens")
@@ -77,12 +90,12 @@ impl Fixture {
 
     /// Stores new objects that no keep covers. Returns the bytes that were written to the file for each hundred of theirs.
     async fn traffic(&self, count: u64, len: u64) -> u64 {
-        let before = self.written.load(Ordering::Relaxed);
+        let before = self.written.bytes.load(Ordering::Relaxed);
         for _ in 0..count {
             self.store(&format!("other/{}", self.stored.fetch_add(1, Ordering::Relaxed)), len)
                 .await;
         }
-        (self.written.load(Ordering::Relaxed) - before) * 100 / (count * len)
+        (self.written.bytes.load(Ordering::Relaxed) - before) * 100 / (count * len)
     }
 
     async fn found(&self, start: &str, numbers: Range<u64>) -> u64 {
@@ -217,6 +230,47 @@ async fn a_stem_of_unknown_size_leaves_room_for_the_margin_of_another() {
     }
     fixture.traffic(8, MIB).await;
     assert_eq!(fixture.found("sized#", 0..32).await, 32);
+}
+
+#[tokio::test]
+async fn unfinished_kept_bodies_count_when_kept_objects_fill_the_file() {
+    let fixture = Fixture::new(64 * MIB).await;
+    fixture.cache.keep(keep("sized", "sized", 29 * MIB)).await.expect("kept");
+    fixture.cache.keep(keep("unknown", "unknown", 0)).await.expect("kept");
+    let segments = &fixture.cache.engine().catalog.segments;
+    let _unfinished = segments.try_reserve(SegmentClass::LargeKept, 5 * MIB, 4096).expect("room");
+    for (stem, count) in [("sized", 32), ("unknown", 20)] {
+        for number in 0..count {
+            fixture.store(&format!("{stem}#{number}"), MIB).await;
+        }
+    }
+    assert_eq!(fixture.found("sized#", 0..32).await, 32);
+}
+
+#[tokio::test]
+async fn writers_leave_eviction_the_room_into_which_it_copies_kept_objects() {
+    let fixture = Fixture::new(64 * MIB).await;
+    // Each segment gets kept objects, so none can be freed without a copy.
+    for number in 0..200 {
+        fixture.store(&format!("kept#{number}"), 100_000).await;
+        fixture.traffic(1, 100_000).await;
+    }
+    fixture.cache.keep(keep("kept", "kept", 24 * MIB)).await.expect("kept");
+    let segments = fixture.cache.engine().catalog.segments.clone();
+    let fewest_free = Arc::new(AtomicU64::new(u64::MAX));
+    let seen_free = fewest_free.clone();
+    let copies = AtomicU64::new(0);
+    let greedy_writer = move || {
+        if copies.fetch_add(1, Ordering::Relaxed) < 8 {
+            while segments.try_reserve(SegmentClass::LargeKept, 64 << 10, 4096).is_some() {}
+            seen_free.fetch_min(segments.space.lock().map.free_regions().into(), Ordering::Relaxed);
+        }
+    };
+    assert!(fixture.written.before_copy.set(Box::new(greedy_writer)).is_ok());
+    fixture.traffic(24, MIB).await;
+    let fewest_free = fewest_free.load(Ordering::Relaxed);
+    assert!((1..=3).contains(&fewest_free), "{fewest_free} of 3 spare regions were left");
+    assert_eq!(fixture.found("kept#", 0..200).await, 200);
 }
 
 #[tokio::test]
