@@ -409,6 +409,8 @@ pub(super) async fn error_from_reply(method: Method, key: &str, response: Reply)
             "the node asks for a token; give the file that holds it with --token-file"
         };
         detail = format!("{reason}{note}");
+    } else if key.starts_with("/api/") && detail.starts_with("there is no such resource") {
+        "the node is too old for this command; upgrade it".clone_into(&mut detail);
     } else if detail.is_empty() {
         // Supply a default message, because the response may have no body, as with `HEAD`.
         let reason = match status {

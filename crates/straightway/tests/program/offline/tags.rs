@@ -3,6 +3,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 use straightway_testing::http::Client;
+use straightway_testing::origin::{Origin, Reply};
 
 use super::{KEEP, rows, second_site, start};
 use crate::origins::releases::Source::{Hub, Npm, Registry};
@@ -209,5 +210,21 @@ fn a_tag_that_only_this_site_has_can_be_kept() {
         site.go_offline();
         site.warm(&approved, KEEP);
         site.run(&["verify", &release.artifact()]);
+    }
+}
+
+#[test]
+fn a_node_without_the_command_is_called_too_old() {
+    let older_node = Origin::answering(|_| {
+        Reply::ok(r#"{"detail":"there is no such resource; /api lists what there is"}"#)
+            .with_status(404)
+    });
+    let url = older_node.url();
+    for words in [&["tag", "docker:org/demo:1", "latest"][..], &["confirm"]] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_straightway"));
+        let output =
+            command.args(["--url", &url, "--admin-url", &url]).args(words).output().unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && message.contains("too old"), "{message}");
     }
 }
