@@ -21,7 +21,7 @@ pub struct ImportReport {
     pub reused_bytes: u64,
     /// For an incremental bundle, the versions that were skipped because they depend on earlier bundles and the node does not have them.
     pub skipped: BTreeSet<String>,
-    /// The branches and tags that this site has removed or set itself, and that an update only lists again.
+    /// The branches and tags that this site lacks or has set itself, and that an update only lists again.
     pub skipped_tags: BTreeSet<String>,
     /// The removed versions, branches and tags that the import brings back.
     pub restored: BTreeSet<String>,

@@ -75,7 +75,6 @@ pub(super) fn skip_removed(
 ) -> UpdatePlan {
     let removals = PastRemovals::of(ledger);
     let listings = earlier_listings(ledger, digest, reused);
-    let states_tags = listings.values().any(|listing| !listing.tags.is_empty());
     let omitted_blobs: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
     let mut tagged_by_repository = BTreeMap::<_, BTreeSet<String>>::new();
     for (site, record) in artifacts.iter().filter(|(_, record)| is_tagged(record)) {
@@ -120,7 +119,13 @@ pub(super) fn skip_removed(
             has_successor || was_released
         };
         let removed_tags = removals.tags_of(&id);
-        let may_be_removed = removed_tags.is_some() || removals.has_gaps;
+        // A removal would have taken the tag along, so a tag that has stayed behind is the sign of a missed bundle.
+        let is_tag_behind = is_tagged(record)
+            && !record
+                .tags
+                .iter()
+                .all(|tag| is_overruled(ledger, &repository, tag, &record.version));
+        let may_be_removed = removed_tags.is_some() || removals.has_gaps && !is_tag_behind;
         // A missing file may belong to a version that the other site has asked for by name, so the history alone does not excuse it.
         let was_here = earlier_listing.was_imported || may_be_removed && !lacks_file;
         // The updates of older releases do not state the earlier tags, but the history has the removed ones.
@@ -128,9 +133,7 @@ pub(super) fn skip_removed(
             earlier_listing.tags.contains(tag)
                 || removed_tags.is_some_and(|tags| tags.contains(tag.as_str()))
         };
-        let may_repeat_all_tags =
-            record.tags.iter().all(is_repeated) || !states_tags && removals.has_gaps;
-        let stays_removed = was_here && item.is_none() && may_repeat_all_tags;
+        let stays_removed = was_here && item.is_none() && record.tags.iter().all(is_repeated);
         if is_only_listed && (stays_removed || is_missing && is_obsolete) {
             skipped_versions.insert(record.name());
             return false;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use straightway_mirrors::bundle::EarlierFile;
 use straightway_testing::{rounds, skips_long_test};
 
 use crate::node::commands::Outcome;
@@ -109,4 +110,47 @@ fn an_update_restores_no_version_whose_removal_the_history_has_forgotten() {
         import(update.bytes).await
     });
     assert_eq!(site.finish(steps), Some(Outcome::Done([(other, 1)].into())));
+}
+
+/// Imports an update that only lists a version with the default tag, at a site that never had it and whose history has a gap.
+fn missed_version_arrives(states_earlier_tags: bool) {
+    let _alone = ONE_TEST.lock();
+    let [first, missed, removed] = [0, 1, 2].map(|number| Repository::Own.version(number));
+    let import = Command::Import(first, Some(HoldTime::Forever));
+    let bundle = |version| Some(bundles::with_files(version, &[b"shared".to_vec()]));
+    let source = Site::start(offline_site(1)).expect("a site");
+    let export = source.machines[0].spawn(move |node| async move {
+        for version in [first, missed] {
+            node.clone().run(import, bundle(version)).await;
+        }
+        let mut since = node.back_up(BTreeSet::new()).await.expect("a bundle").files;
+        if !states_earlier_tags {
+            since = since
+                .into_iter()
+                .map(|file| EarlierFile { tags: BTreeSet::new(), ..file })
+                .collect();
+        }
+        node.back_up(since).await.expect("an update").bytes
+    });
+    let update = source.finish(export);
+    let site = Site::start(offline_site(1)).expect("a site");
+    let steps = site.machines[0].spawn(move |node| async move {
+        // The last import has the tag, so the second order leaves the site without it.
+        for version in if states_earlier_tags { [removed, first] } else { [first, removed] } {
+            node.clone().run(import, bundle(version)).await;
+        }
+        node.remove_long_ago(removed).await;
+        node.run(import, update).await
+    });
+    assert_eq!(site.finish(steps), Some(Outcome::Done([(first, 1), (missed, 1)].into())));
+}
+
+#[test]
+fn a_gap_in_the_history_does_not_leave_a_tag_behind() {
+    missed_version_arrives(true);
+}
+
+#[test]
+fn a_gap_in_the_history_does_not_hide_a_new_tag() {
+    missed_version_arrives(false);
 }

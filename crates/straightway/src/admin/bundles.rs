@@ -290,7 +290,7 @@ fn report_warnings(report: &ImportReport) -> Vec<String> {
             "if you need one, import a bundle that has its files",
         ),
         (
-            "skipped tags that this site has removed or set itself, and that the update only lists again",
+            "skipped tags that this site lacks or has set itself, and that the update only lists again",
             &report.skipped_tags,
             "if you need one, set it with straightway tag",
         ),
