@@ -85,6 +85,12 @@ fn the_scrubber_mends_one_copy_of_the_ledger_before_the_other_one_fails() {
 }
 
 #[test]
+fn a_node_that_keeps_nothing_scrubs_its_ledger_too() {
+    let import = Step::Run(0, Command::Import(Repository::Own.version(0), None));
+    passes(online_node(), vec![import, Step::DecayLedger(0)]);
+}
+
+#[test]
 fn a_removal_spares_a_name_only_while_a_damaged_version_needs_it() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&[Repository::Model]);

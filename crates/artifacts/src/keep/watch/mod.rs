@@ -25,7 +25,7 @@ use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use straightway_cluster::timer::next_check;
 use straightway_proxy::Routes;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJob, WatchPlan};
 pub(super) use self::refetch::{RefetchCause, refetch};
@@ -68,13 +68,15 @@ pub(crate) async fn watch(keeps: &Keeps) {
             jobs.push(job_future);
         }
         let is_idle = plan.is_idle_member(Instant::now());
+        let time_to_scrub = plan.time_to_scrub(Instant::now());
         let pause = async {
             match () {
                 () if ledger_copy.protects_any() && !is_idle => sleep(POLL_INTERVAL).await,
                 () if keeps.cluster().is_some() => {
                     sleep_until(next_check(IDLE_POLL_INTERVAL)).await;
                 }
-                () => ledger_copy.wait_until_protecting().await,
+                // A ledger without keeps still has imports and own names, so it is scrubbed too.
+                () => _ = timeout(time_to_scrub, ledger_copy.wait_until_protecting()).await,
             }
         };
         tokio::select! {

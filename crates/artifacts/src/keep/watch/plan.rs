@@ -250,6 +250,12 @@ impl WatchPlan {
             && now >= self.last_change_at + MIN_PERIODIC_INTERVAL
     }
 
+    /// How long the loop may sleep without delaying a scrub round. The end of a running round wakes it anyway.
+    pub(super) fn time_to_scrub(&self, now: Instant) -> Duration {
+        let Schedule { earliest, latest } = self.scrub_schedule;
+        earliest.map_or(MAX_ROUND_TIME, |_| latest.saturating_duration_since(now))
+    }
+
     /// Lengthens the `interval` of a job that calls all members, to limit background traffic in a large cluster. Returns `interval`
     /// unchanged unless this member is idle.
     fn scale_interval(&self, now: Instant, interval: Duration) -> Duration {

@@ -10,7 +10,6 @@ use crate::node::machine::change_file;
 use crate::oracle::judge::Violation;
 use crate::oracle::model::Model;
 use crate::scenario::{Metadata, Pick};
-use crate::world::wall_clock::now_ms;
 
 pub(super) const BLOCK_BYTES: usize = 4096;
 /// Where the superblock states the offsets of the regions, of both journals, and of both checkpoints.
@@ -55,11 +54,7 @@ impl Run {
 
     /// The models learn of no damage, because the scrubber is to mend the first copy in time.
     pub(super) fn decay_ledger(&mut self, first_copy: usize) -> Result<(), Violation> {
-        // The scrubber sleeps while a node keeps nothing.
-        let keeps_any = |model: &Model| {
-            self.versions.iter().any(|version| model.is_safe(*version, now_ms(), &[]))
-        };
-        if self.site.log.is_some() || !self.models.iter().all(keeps_any) {
+        if self.site.log.is_some() {
             return Ok(());
         }
         let paths = self.site.machines[0].cache_files();
