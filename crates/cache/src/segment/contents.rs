@@ -31,6 +31,12 @@ impl SegmentContents {
         self.mark_changed(first_region);
     }
 
+    /// Replaces a segment's list.
+    pub(crate) fn set(&mut self, first_region: u32, hashes: Vec<u64>) {
+        self.by_first_region.insert(first_region, SegmentHashes { hashes, stale_count: 0 });
+        self.mark_changed(first_region);
+    }
+
     /// Records that an entry has left the segment identified by `first_region`. Its hash is removed lazily: once about half of the
     /// segment's list is stale, only the hashes that satisfy `is_in_segment` are retained. Without this pruning, overwrites would grow the
     /// list without bound.

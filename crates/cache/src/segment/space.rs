@@ -16,6 +16,7 @@ use crate::segment::free::FreeRuns;
 
 mod apart;
 mod lanes;
+mod recovered;
 
 /// The kind of objects in a segment. Objects that are likely to be removed together share segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -407,15 +408,14 @@ impl SpaceMap {
         self.live_bytes
     }
 
-    /// Adds the size of a new index entry to its segment's live bytes. Returns `false` if that segment has been freed.
-    pub(crate) fn add_live(&mut self, hash: u64, location: Location) -> bool {
-        let Some(segment) = self.segment_of_mut(location) else { return false };
+    /// Adds the size of a new index entry to its segment's live bytes, unless that segment has been freed.
+    pub(crate) fn add_live(&mut self, hash: u64, location: Location) {
+        let Some(segment) = self.segment_of_mut(location) else { return };
         let bytes = location.size_units() * UNIT_BYTES;
         segment.live_bytes += bytes;
         let first_region = segment.first_region;
         self.contents.add(first_region, hash);
         self.live_bytes += bytes;
-        true
     }
 
     /// Subtracts the size of a removed index entry from its segment's live bytes. `find` is an index lookup, used to prune the segment's

@@ -230,6 +230,11 @@ impl IndexTable {
         }
     }
 
+    /// Iterates over all entries in the order of memory. Nothing may be inserted meanwhile, because that moves entries.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (u64, Location)> {
+        (0..self.shape().bucket_count()).flat_map(slots_of).filter_map(|slot| self.read(slot))
+    }
+
     fn update_use_count(&self, hash: u64, location: Location, change: impl Fn(u64) -> Option<u64>) {
         let Some((slot, current)) = self.locate(hash) else { return };
         if let Some(use_count) =
@@ -287,7 +292,7 @@ impl IndexTable {
         })
     }
 
-    /// The entry in a slot. The caller must hold the lock.
+    /// The entry in a slot. The caller must hold the lock, or be the only writer.
     fn read(&self, slot: Slot) -> Option<(u64, Location)> {
         let location = Location::from_raw(self.location(slot).load(Ordering::Acquire))?;
         Some((self.hash(slot).load(Ordering::Acquire), location))

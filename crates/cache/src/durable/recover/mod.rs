@@ -1,9 +1,11 @@
 //! Recovery: restores the index and the space allocation map from the newest intact checkpoint and the journal after it. It reads no
 //! objects.
+mod blocks;
 mod shrink;
 
-use std::io::{self, IoSliceMut};
+use std::io;
 
+use self::blocks::{Block, ZERO_BLOCK, read_block, read_blocks};
 use crate::config::{MIN_DEFAULT_INDEX_MEMORY, default_index_memory};
 use crate::device::Device;
 use crate::durable::journal::ResumePoint;
@@ -45,10 +47,6 @@ pub(crate) struct RecoveredPurges {
     pub(crate) generation: u64,
     pub(crate) rules: Vec<PurgeRule>,
 }
-
-type Block = [u8; crate::format::BLOCK_BYTES];
-
-const ZERO_BLOCK: Block = [0; crate::format::BLOCK_BYTES];
 
 /// How many segment sequence numbers are skipped at startup, so that a number assigned just before a crash is not reused.
 const SEQ_SKIP: u64 = 1024;
@@ -167,37 +165,6 @@ struct ReplayState<'a> {
     layout: &'a FileLayout,
 }
 
-/// Reads a metadata block, with one retry. Returns `None` if the block is unreadable, so that the caller can use the second copy of the
-/// metadata.
-///
-/// # Errors
-/// Fails if the file is truncated or the whole disk is unreadable. A disk failure may be temporary, whereas treating the metadata as lost
-/// would empty the cache permanently.
-fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
-    let mut block = ZERO_BLOCK;
-    for _ in 0..2 {
-        match device.read_at(&mut block, offset) {
-            Ok(()) => return Ok(Some(block)),
-            // The file is shorter than when it was formatted.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(error),
-            Err(error) if !can_read_superblock(device) => return Err(error),
-            Err(error) => tracing::warn!(offset, %error, "metadata cannot be read"),
-        }
-    }
-    Ok(None)
-}
-
-/// Whether either copy of the superblock can be read from the device. Uses direct I/O, because cached pages would hide a failed disk.
-fn can_read_superblock(device: &dyn Device) -> bool {
-    #[repr(align(4096))]
-    struct AlignedBlock(Block);
-
-    let mut block = AlignedBlock(ZERO_BLOCK);
-    [0, BLOCK_BYTES]
-        .into_iter()
-        .any(|offset| device.read_direct(&mut [IoSliceMut::new(&mut block.0)], offset).is_ok())
-}
-
 /// Loads a whole checkpoint, or returns a description of its damage.
 fn load_checkpoint(
     device: &dyn Device,
@@ -215,9 +182,8 @@ fn load_checkpoint(
     let mut dropped_entries = 0;
     let mut space_map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let mut purges = RecoveredPurges { generation: header.generation, rules: Vec::new() };
-    for page in 0..page_count {
-        let block =
-            read_block(device, base_offset + (page + 1) * BLOCK_BYTES)?.unwrap_or(ZERO_BLOCK);
+    for (page, block) in (0..).zip(read_blocks(device, base_offset + BLOCK_BYTES, page_count)) {
+        let block = block?.unwrap_or(ZERO_BLOCK);
         if page < header.segment_pages() {
             match decode_segments(&block, header.number, page) {
                 Ok(segments) => {
@@ -382,32 +348,20 @@ fn scan_ahead(
 ) -> io::Result<(u64, u64)> {
     let mut max_seen = 0;
     let mut max_synced = 0;
-    let mut chunk = vec![0; 16 * crate::format::BLOCK_BYTES];
+    let ring_blocks = u64::from(layout.journal_blocks);
     for copy_offset in layout.journal_offsets {
-        let end = copy_offset + u64::from(layout.journal_blocks) * BLOCK_BYTES;
-        let mut offset = copy_offset;
-        while offset < end {
-            let len = usize::try_from(end - offset).unwrap_or(usize::MAX).min(chunk.len());
-            if device.read_at(&mut chunk[..len], offset).is_err() {
-                // Some sectors cannot be read, so the blocks are read one by one.
-                for (n, block) in chunk[..len].chunks_mut(crate::format::BLOCK_BYTES).enumerate() {
-                    let contents = read_block(device, offset + n as u64 * BLOCK_BYTES)?;
-                    block.copy_from_slice(&contents.unwrap_or(ZERO_BLOCK));
-                    if contents.is_none() {
-                        // Skip a full ring of block numbers. The unreadable block may be left from an interrupted write, and must not be
-                        // replayed if it becomes readable later.
-                        max_seen = max_seen.max(seq + u64::from(layout.journal_blocks));
-                    }
-                }
+        for block in read_blocks(device, copy_offset, ring_blocks) {
+            let Some(block) = block? else {
+                // Skip a full ring of block numbers. The unreadable block may be left from an interrupted write, and must not be replayed
+                // if it becomes readable later.
+                max_seen = max_seen.max(seq + ring_blocks);
+                continue;
+            };
+            let Ok(view) = BlockView::parse(&block) else { continue };
+            if view.epoch == epoch && (seq..MAX_PLAUSIBLE_COUNTER).contains(&view.seq) {
+                max_seen = max_seen.max(view.seq);
+                max_synced = max_synced.max(view.last_flushed_block);
             }
-            for block in chunk[..len].as_chunks::<{ crate::format::BLOCK_BYTES }>().0 {
-                let Ok(view) = BlockView::parse(block) else { continue };
-                if view.epoch == epoch && (seq..MAX_PLAUSIBLE_COUNTER).contains(&view.seq) {
-                    max_seen = max_seen.max(view.seq);
-                    max_synced = max_synced.max(view.last_flushed_block);
-                }
-            }
-            offset += len as u64;
         }
     }
     Ok((max_seen, max_synced))
@@ -518,17 +472,12 @@ fn finish_recovery(
     resume_point.has_gap |= has_dropped_entries;
     let mut orphan_search =
         (has_dropped_entries || !was_clean_shutdown).then(OrphanSearch::default);
-    let mut entries = Vec::new();
-    for shard in 0..index.shard_count() {
-        index.copy_shard(shard, &mut entries);
-        for (hash, location) in entries.drain(..) {
-            if !space_map.add_live(hash, location) {
-                index.remove_if(hash, location);
-                continue;
-            }
-            match (location.role(), &mut orphan_search) {
-                (ExtentRole::Divided, Some(search)) => search.records.push((hash, location)),
-                (ExtentRole::Part, Some(search)) => search.parts.push((hash, location)),
+    space_map.count_recovered(&index);
+    if let Some(search) = &mut orphan_search {
+        for (hash, location) in index.entries() {
+            match location.role() {
+                ExtentRole::Divided => search.records.push((hash, location)),
+                ExtentRole::Part => search.parts.push((hash, location)),
                 _ => {}
             }
         }
