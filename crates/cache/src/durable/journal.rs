@@ -21,8 +21,8 @@ pub(crate) struct ResumePoint {
     pub(crate) replay_start: u64,
     /// The number of the newest checkpoint.
     pub(crate) checkpoint_number: u64,
-    /// Whether the existing journal cannot simply be continued, for example because an interrupted write left stray blocks after its end.
-    /// If so, both checkpoints must be rewritten before the next journal write.
+    /// Whether the existing journal cannot simply be continued, for example because an interrupted write left stray blocks after its end,
+    /// or because some metadata has only one intact copy. If so, both checkpoints must be rewritten before the next journal write.
     pub(crate) has_gap: bool,
     /// Whether changes may be missing in the middle of the journal, so that no entry of the index can be trusted.
     pub(crate) has_lost_changes: bool,

@@ -91,6 +91,11 @@ impl CheckpointHeader {
     pub(crate) fn entry_pages(&self) -> u64 {
         self.entry_count.div_ceil(ENTRIES_PER_PAGE)
     }
+
+    /// The number of all pages after the header.
+    pub(crate) fn page_count(&self) -> u64 {
+        self.segment_pages() + u64::from(self.rule_pages) + self.entry_pages()
+    }
 }
 
 /// A segment in a checkpoint.
@@ -218,6 +223,11 @@ pub(crate) fn decode_entries(
             FormatError::Field { what: "location", value: 0, reason: "is none" };
         Location::from_raw(r.u64()?).map(|location| (hash, location)).ok_or(zero_location_error)
     })
+}
+
+/// Whether `block` is page `page` of checkpoint `number`, and matches its checksum.
+pub(crate) fn is_page_of(block: &[u8; BLOCK_BYTES], number: u64, page: u64) -> bool {
+    decode_page(block, number, page, |reader| reader.u8().map(drop)).is_ok()
 }
 
 fn decode_page<T>(

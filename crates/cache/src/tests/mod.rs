@@ -18,6 +18,7 @@ mod idle;
 mod keeps;
 mod kept_objects;
 mod medium;
+mod mending;
 mod model;
 mod reads;
 mod run;

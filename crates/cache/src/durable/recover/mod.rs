@@ -10,7 +10,7 @@ use crate::config::{MIN_DEFAULT_INDEX_MEMORY, default_index_memory};
 use crate::device::Device;
 use crate::durable::journal::ResumePoint;
 use crate::format::checkpoint::{
-    CheckpointHeader, SegmentEntry, decode_entries, decode_rules, decode_segments,
+    CheckpointHeader, SegmentEntry, decode_entries, decode_rules, decode_segments, is_page_of,
 };
 use crate::format::journal::{BlockView, JournalRecord};
 use crate::format::layout::FileLayout;
@@ -97,14 +97,17 @@ pub(crate) fn recover(
         )? {
             Ok((index, space_map, purges)) => {
                 let mut state = ReplayState { index, space_map, purges, layout };
+                let oldest_needed_block = oldest_needed_block.unwrap_or(header.journal_start);
                 let mut resume_point =
-                    replay(device, layout, epoch, header, &mut state, &mut damage)?;
-                resume_point.oldest_needed_block =
-                    oldest_needed_block.unwrap_or(header.journal_start);
-                // Continue numbering from the newest checkpoint, even if it is damaged, so that no checkpoint number is reused.
-                resume_point.checkpoint_number = headers[0].0.number;
-                resume_point.has_gap |=
-                    headers.len() < 2 || header.number != resume_point.checkpoint_number;
+                    replay(device, layout, header, oldest_needed_block, &mut state, &mut damage)?;
+                // Continue numbering from the newest checkpoint, so that no number is reused. If it is damaged, skip one number, so that the
+                // next checkpoint replaces it and not the only intact one.
+                let is_fallback = header.number != headers[0].0.number;
+                resume_point.checkpoint_number = headers[0].0.number + u64::from(is_fallback);
+                resume_point.has_gap |= match headers.get(1) {
+                    Some((older, offset)) => is_fallback || !is_intact(device, older, *offset)?,
+                    None => true,
+                };
                 if !resume_point.has_lost_changes {
                     let fits = state.index.len() <= table::entries_in(index_memory) / 16 * 15;
                     let should_shrink =
@@ -165,6 +168,18 @@ struct ReplayState<'a> {
     layout: &'a FileLayout,
 }
 
+/// Whether all pages of a checkpoint are readable and its own. A crash during the next checkpoint leaves the header over other pages.
+fn is_intact(device: &dyn Device, header: &CheckpointHeader, base_offset: u64) -> io::Result<bool> {
+    for (page, block) in
+        (0..).zip(read_blocks(device, base_offset + BLOCK_BYTES, header.page_count()))
+    {
+        if !block?.is_some_and(|block| is_page_of(&block, header.number, page)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Loads a whole checkpoint, or returns a description of its damage.
 fn load_checkpoint(
     device: &dyn Device,
@@ -174,7 +189,7 @@ fn load_checkpoint(
     index: IndexTable,
 ) -> io::Result<Result<(IndexTable, SpaceMap, RecoveredPurges), String>> {
     let rules_end = header.segment_pages() + u64::from(header.rule_pages);
-    let page_count = rules_end + header.entry_pages();
+    let page_count = header.page_count();
     if page_count + 1 > u64::from(layout.checkpoint_blocks) {
         return Ok(Err("claims more pages than fit".to_owned()));
     }
@@ -246,12 +261,13 @@ fn install_segment(space_map: &mut SpaceMap, layout: &FileLayout, entry: &Segmen
 fn replay(
     device: &dyn Device,
     layout: &FileLayout,
-    epoch: u64,
     checkpoint: &CheckpointHeader,
+    oldest_needed_block: u64,
     state: &mut ReplayState<'_>,
     damage: &mut Vec<String>,
 ) -> io::Result<ResumePoint> {
     let ring_blocks = u64::from(layout.journal_blocks);
+    let epoch = checkpoint.epoch;
     let mut seq = checkpoint.journal_start;
     let mut is_unreadable = false;
     while seq < checkpoint.journal_start + ring_blocks {
@@ -268,7 +284,8 @@ fn replay(
         }
         seq += 1;
     }
-    let (max_seen, max_synced) = scan_ahead(device, layout, epoch, seq)?;
+    let JournalScan { max_seen, max_synced, lacks_copy } =
+        scan_journal(device, layout, epoch, oldest_needed_block, seq)?;
     let has_lost_changes = is_unreadable || max_synced >= seq && max_synced > 0;
     if has_lost_changes {
         damage
@@ -277,10 +294,10 @@ fn replay(
     let next_block = seq.max(max_seen + 1);
     Ok(ResumePoint {
         head: next_block,
-        oldest_needed_block: 0,
+        oldest_needed_block,
         replay_start: checkpoint.journal_start,
         checkpoint_number: checkpoint.number,
-        has_gap: next_block != seq,
+        has_gap: next_block != seq || lacks_copy,
         has_lost_changes,
     })
 }
@@ -338,14 +355,24 @@ fn read_intact_block(
     })
 }
 
-/// Looks for journal blocks at or after `seq`, the block at which replay stopped. Such blocks mean that the journal has a gap. Each block
-/// also records how far the journal had been flushed. Returns `(highest block number found, highest block number recorded as flushed)`.
-fn scan_ahead(
+struct JournalScan {
+    /// The highest block number at or after the end of the replay, or 0. Such a block means that the journal has a gap.
+    max_seen: u64,
+    /// The highest block number that those blocks record as flushed.
+    max_synced: u64,
+    /// Whether a block that either checkpoint needs is missing in a copy of the journal.
+    lacks_copy: bool,
+}
+
+/// Reads both copies of the whole journal. `seq` is the block at which replay stopped.
+fn scan_journal(
     device: &dyn Device,
     layout: &FileLayout,
     epoch: u64,
+    oldest_needed_block: u64,
     seq: u64,
-) -> io::Result<(u64, u64)> {
+) -> io::Result<JournalScan> {
+    let mut intact_copies = 0;
     let mut max_seen = 0;
     let mut max_synced = 0;
     let ring_blocks = u64::from(layout.journal_blocks);
@@ -358,13 +385,16 @@ fn scan_ahead(
                 continue;
             };
             let Ok(view) = BlockView::parse(&block) else { continue };
+            intact_copies +=
+                u64::from(view.epoch == epoch && (oldest_needed_block..seq).contains(&view.seq));
             if view.epoch == epoch && (seq..MAX_PLAUSIBLE_COUNTER).contains(&view.seq) {
                 max_seen = max_seen.max(view.seq);
                 max_synced = max_synced.max(view.last_flushed_block);
             }
         }
     }
-    Ok((max_seen, max_synced))
+    let lacks_copy = intact_copies < 2 * (seq - oldest_needed_block);
+    Ok(JournalScan { max_seen, max_synced, lacks_copy })
 }
 
 impl ReplayState<'_> {
