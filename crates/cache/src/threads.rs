@@ -9,6 +9,7 @@ use crate::check::scrub::{self, ScrubControl};
 use crate::durable::checkpoint;
 use crate::durable::commit;
 use crate::durable::queue::CommitQueue;
+use crate::durable::schedule;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::evict::orphans;
@@ -67,7 +68,7 @@ impl CacheThreads {
                 })?,
                 reclaimer: spawn("sw-reclaim", &engine.eviction, reclaim::run)?,
                 checkpointer: spawn("sw-checkpoint", &engine.durable, |durable| {
-                    checkpoint::run(durable);
+                    schedule::run(durable);
                 })?,
                 scrubber: spawn("sw-scrub", &engine.reads, move |reads| {
                     scrub::run(reads, &scrub_control, scrub_rate);

@@ -4,7 +4,6 @@
 //! continue. Recovery replays the journal from that position on top of the copy. The result is correct because the journal has every later
 //! change, and the last change to a key wins.
 use std::io;
-use std::time::Duration;
 
 use straightway_buffer::PooledBuffer;
 
@@ -20,48 +19,8 @@ use crate::segment::reserve::SegmentAllocator;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
-/// Throttles checkpoints that would only save access counts, so that a large index is written less often. Such a checkpoint is delayed by
-/// `index entries / ENTRIES_PER_ROUND` times [`CHECK_INTERVAL`].
-const ENTRIES_PER_ROUND: u64 = 1 << 20;
-
-/// How often the checkpoint thread checks whether a checkpoint is needed, unless it is woken earlier.
-const CHECK_INTERVAL: Duration = Duration::from_mins(1);
-
-/// Delay before a failed checkpoint is tried again.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
-
 /// The size of the buffer in which checkpoint pages are collected for one write, in bytes.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
-
-/// Runs the checkpoint thread, which saves the index periodically and on request. Returns once the journal is stopped.
-pub(crate) fn run(durable: &DurableState) {
-    let mut delay = CHECK_INTERVAL;
-    let mut skipped_rounds = 0;
-    while durable.committer.journal.wait_for_request(delay) {
-        delay = CHECK_INTERVAL;
-        if should_checkpoint(durable, &mut skipped_rounds)
-            && let Err(error) = write(durable)
-        {
-            delay = RETRY_DELAY;
-            durable.catalog.counters.io_errors.add(1);
-            tracing::error!(%error, "a checkpoint could not be written; the journal keeps all changes until another attempt succeeds");
-        }
-    }
-}
-
-/// Decides whether to write a checkpoint now. Updates `skipped_rounds`, the number of calls since the last checkpoint.
-fn should_checkpoint(durable: &DurableState, skipped_rounds: &mut u64) -> bool {
-    let catalog = &durable.catalog;
-    // A checkpoint may be needed even without new changes, because it also deletes the rules of completed purges.
-    let is_needed = durable.committer.journal.needs_checkpoint()
-        || !catalog.rules.swept_generations().is_empty();
-    // Use counts are not journaled, so save them in an occasional checkpoint. If a crash lost them, a scan could evict the hot objects.
-    let may_save_use_counts =
-        is_needed || *skipped_rounds >= catalog.index.len() / ENTRIES_PER_ROUND;
-    let should_write = may_save_use_counts && catalog.index.take_use_counts_changed() || is_needed;
-    *skipped_rounds = if should_write { 0 } else { *skipped_rounds + 1 };
-    should_write
-}
 
 /// Writes a checkpoint while the cache is in use, overwriting the older of the two stored checkpoints.
 pub(crate) fn write(durable: &DurableState) -> io::Result<()> {
@@ -222,8 +181,6 @@ fn usize_of(count: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use straightway_testing::{crash_image, wait_until};
-
     use super::*;
     use crate::RawDiskCache;
 
@@ -247,23 +204,5 @@ mod tests {
         let cache = open().await.expect("opens");
         let index = &cache.engine().catalog.index;
         assert!(hashes.into_iter().all(|hash| index.find(hash).is_some()));
-    }
-
-    #[tokio::test]
-    async fn hits_alone_cause_a_checkpoint_that_keeps_their_marks() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let open = |name| RawDiskCache::builder(dir.path().join(name)).size(16 << 20).open();
-        let cache = open("before").await.expect("opens");
-        cache.store("hot", vec![1; 100].into()).await.expect("stored");
-        let durable = &cache.engine().durable;
-        let save = || should_checkpoint(durable, &mut 0).then(|| write(durable).expect("written"));
-        wait_until("nothing to save", || save().is_none());
-        assert!(cache.touch("hot").await.expect("looked up"));
-        assert!(save().is_some());
-        let image = crash_image(&dir.path().join("before"));
-        std::fs::write(dir.path().join("after"), image).expect("copied");
-        let cache = open("after").await.expect("opens");
-        let catalog = &cache.engine().catalog;
-        assert_eq!(catalog.index.find(catalog.hash("hot")).map(Location::use_count), Some(1));
     }
 }

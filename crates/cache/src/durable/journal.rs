@@ -109,16 +109,21 @@ impl Journal {
         !retention.should_stop
     }
 
-    /// Requests a checkpoint.
+    /// Wakes the checkpoint thread, which writes a checkpoint if one is due.
     pub(crate) fn request_checkpoint(&self) {
         self.retention.lock().checkpoint_requested = true;
         self.retention_changed.notify_all();
     }
 
-    /// Whether a new checkpoint is needed, because the journal has grown since the last checkpoint or is full.
-    pub(crate) fn needs_checkpoint(&self) -> bool {
+    /// The number of blocks written since the newest checkpoint began.
+    pub(crate) fn blocks_to_replay(&self) -> u64 {
         let retention = self.retention.lock();
-        self.head() > retention.replay_start || retention.is_full
+        self.head() - retention.replay_start
+    }
+
+    /// Whether the committer waits for a checkpoint to make room.
+    pub(crate) fn is_full(&self) -> bool {
+        self.retention.lock().is_full
     }
 
     /// Wakes the checkpoint thread and tells it to stop.
@@ -179,7 +184,7 @@ mod tests {
     /// Does what the checkpoint thread does.
     fn checkpoints(journal: &Journal) {
         while journal.wait_for_request(Duration::from_hours(1)) {
-            if journal.needs_checkpoint() {
+            if journal.is_full() {
                 journal.mark_checkpointed(journal.next_checkpoint(), journal.head());
             }
         }
@@ -197,7 +202,7 @@ mod tests {
                 "a checkpoint at the same block releases the blocks that the oldest one needs",
             );
         });
-        assert!(!journal.needs_checkpoint(), "it is no longer full");
+        assert!(!journal.is_full(), "it is no longer full");
     }
 
     #[test]
@@ -205,7 +210,7 @@ mod tests {
         let journal = journal(10, 50);
         std::thread::scope(|scope| {
             let waiting = scope.spawn(|| journal.wait_for_space(17, RING));
-            while !journal.needs_checkpoint() {
+            while !journal.is_full() {
                 std::thread::yield_now();
             }
             journal.stop();

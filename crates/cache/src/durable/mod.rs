@@ -5,6 +5,7 @@ pub(crate) mod commit;
 pub(crate) mod journal;
 pub(crate) mod queue;
 pub(crate) mod recover;
+pub(crate) mod schedule;
 mod state;
 
 pub(crate) use state::DurableState;

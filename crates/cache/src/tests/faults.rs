@@ -26,7 +26,8 @@ impl World {
         self.disk.arm(fault);
     }
 
-    /// Has a checkpoint written. With `stalls`, it stops at one of its writes while later steps go on.
+    /// Has a checkpoint written if one is due, or else the journal flushed. With `stalls`, the checkpoint stops
+    /// at one of its writes while later steps go on.
     pub(super) fn checkpoint(&mut self, stalls: bool, random: &mut Random) {
         if stalls {
             let area = self.layout.checkpoint_offsets[0]..self.layout.data_offset;

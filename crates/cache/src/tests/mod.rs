@@ -8,6 +8,7 @@
 //! The operations and faults of a seed are always the same. The order of writes is not, where two threads work at the
 //! same time, and a fault that is armed for the n-th write then hits another one. So a failure prints all steps, and a
 //! replay tries its seed several times.
+mod checkpoints;
 mod crash;
 mod disk;
 mod eviction;
