@@ -39,6 +39,8 @@ pub struct CacheBuilder {
     pub(crate) observer: Arc<dyn Observer>,
     /// The memory pools shared by all disks of a multi-disk cache. `None`: this cache creates separate pools.
     pub(crate) memory_pools: Option<MemoryPools>,
+    /// Held while the file is sized and allocated, so that files on one file system do not count the same free space.
+    pub(crate) sizing_lock: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// The lower bound on the default memory limit of the index, in bytes.
@@ -76,6 +78,7 @@ impl CacheBuilder {
             average_object: None,
             index_memory: None,
             memory_pools: None,
+            sizing_lock: None,
             verify_ahead: 64 << 20,
             scrub_rate: 0,
             zero_copy: ZeroCopyConfig::default(),

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use straightway_buffer::LargeBufferPool;
+use tokio::sync::OwnedMutexGuard;
 
 pub(crate) use self::superblock::write_superblock;
 use self::superblock::{format, grow, load_and_repair_superblock};
@@ -67,9 +68,11 @@ pub(crate) struct UnstartedCache {
 /// The number of threads for blocking disk I/O.
 const IO_THREADS: usize = 8;
 
-/// Opens a cache. Tests use `wrap_device` to wrap the file for fault injection. Blocks.
+/// Opens a cache, and releases `sizing_guard` once the file has all its space. Tests use `wrap_device` to wrap the file for fault
+/// injection. Blocks.
 pub(crate) fn open(
     builder: CacheBuilder,
+    sizing_guard: Option<OwnedMutexGuard<()>>,
     wrap_device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
 ) -> Result<UnstartedCache, CacheError> {
     let started_at = Instant::now();
@@ -97,6 +100,7 @@ pub(crate) fn open(
     if !was_formatted && let Err(error) = file.fill_holes(&builder.path) {
         tracing::warn!(path = %builder.path.display(), %error, "the cache file has holes that cannot be preallocated, so writes fail once its file system is full; free some space, and restart");
     }
+    drop(sizing_guard);
     let rewrite_safety = probe(&mut file, &buffers, superblock.layout.probe_offset, is_portable);
     if !is_portable && rewrite_safety.is_coherent {
         file.map().map_err(map_io_error(&builder, "mapping the cache file"))?;

@@ -103,7 +103,12 @@ impl RawDiskCache {
 
     pub(crate) async fn open_with(builder: CacheBuilder) -> Result<Self, CacheError> {
         let path = builder.path.clone();
-        let open_task = tokio::task::spawn_blocking(move || open(builder, |file| file));
+        let sizing_guard = match builder.sizing_lock.clone() {
+            Some(lock) => Some(lock.lock_owned().await),
+            None => None,
+        };
+        let open_task =
+            tokio::task::spawn_blocking(move || open(builder, sizing_guard, |file| file));
         let unstarted_cache = open_task.await.map_err(|error| {
             let source = io::Error::other(error);
             CacheError::Io { what: "opening the cache", path, source }
@@ -118,7 +123,7 @@ impl RawDiskCache {
     ) -> Result<(Self, Arc<FaultyDevice>), CacheError> {
         let mut faulty_device = None;
         let unstarted_cache =
-            open(builder, |file| faulty_device.insert(FaultyDevice::new(file)).clone())?;
+            open(builder, None, |file| faulty_device.insert(FaultyDevice::new(file)).clone())?;
         Ok((Self::start(unstarted_cache)?, faulty_device.ok_or(CacheError::Closed)?))
     }
 

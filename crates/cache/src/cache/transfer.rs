@@ -247,7 +247,7 @@ mod tests {
             let path = dir.path().join("cache");
             let body = random_bytes(1, len);
             let opened =
-                crate::open::open(RawDiskCache::builder(&path).size(16 << 20), |file| file);
+                crate::open::open(RawDiskCache::builder(&path).size(16 << 20), None, |file| file);
             let cache = RawDiskCache::start(opened.expect("opens")).expect("starts");
             cache.store("k", body.clone().into()).await.expect("stored");
             let object = cache.open("k").await.expect("looked up").expect("found");

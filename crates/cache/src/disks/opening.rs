@@ -72,21 +72,14 @@ impl OpenedDisks {
         has_several_disks: bool,
     ) -> Result<(), CacheError> {
         let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
-        // Open the disks one at a time if any is sized as a percentage. Files opened concurrently on one file system would all count the
-        // same free space.
-        let opens_sequentially = builders.iter().any(|builder| builder.size_percent.is_some());
-        let work: Vec<_> = builders
-            .into_iter()
-            .map(|builder| FoundDisk::open(builder, purges, policy, has_several_disks))
-            .collect();
-        let mut results = Vec::new();
-        if opens_sequentially {
-            for future in work {
-                results.push(future.await);
-            }
-        } else {
-            results = join_all(work).await;
-        }
+        // The lock is fair, so the disks take their shares in the order of the list.
+        let sizing_lock =
+            builders.iter().any(|builder| builder.size_percent.is_some()).then(Arc::default);
+        let work = builders.into_iter().map(|builder| {
+            let builder = CacheBuilder { sizing_lock: sizing_lock.clone(), ..builder };
+            FoundDisk::open(builder, purges, policy, has_several_disks)
+        });
+        let results = join_all(work).await;
         for (path, result) in paths.into_iter().zip(results) {
             match result {
                 Ok(disk) => self.found_disks.push(disk),

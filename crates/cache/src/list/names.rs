@@ -120,7 +120,7 @@ mod tests {
     fn a_new_cache_lists_its_keys_before_its_threads_have_run() {
         let dir = tempfile::tempdir().expect("a folder");
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
-        let unstarted = crate::open::open(builder, |file| file).expect("opened");
+        let unstarted = crate::open::open(builder, None, |file| file).expect("opened");
         assert_eq!(sorted_keys(&unstarted.engine.listing, "", None, 1), Some(Vec::new()));
     }
 

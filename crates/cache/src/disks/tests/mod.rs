@@ -1,5 +1,6 @@
 //! Sets of small files whose disks are added, lost, returned and reordered.
 mod model;
+mod opening;
 mod restored;
 
 use std::path::Path;
