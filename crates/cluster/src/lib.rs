@@ -18,6 +18,7 @@ pub mod memory;
 pub mod mesh;
 pub mod net;
 pub mod node;
+mod sha256;
 pub mod store;
 mod sys;
 #[doc(hidden)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
 use crate::catalogue::Event;
 use crate::ids::{ObjectId, RaftId};
 use crate::node::Observer;
+use crate::sha256;
 use crate::store::{BoxFuture, ObjectInfo, ObjectReader, ObjectSink, ObjectStore, StoreError};
 
 /// An [`Observer`] that ignores all events, for a member that serves no clients.
@@ -124,7 +124,7 @@ impl MemoryStore {
 
     /// Stores a complete object synchronously, bypassing injected faults. Returns `info` with the length and digest filled in.
     pub fn insert(&self, id: ObjectId, info: ObjectInfo, body: Bytes) -> ObjectInfo {
-        let digest = Some(Sha256::digest(&body).into());
+        let digest = Some(sha256::digest(&body));
         let info = ObjectInfo { len: Some(body.len() as u64), digest, ..info };
         self.inner.lock().objects.insert(id, (info.clone(), body));
         info
@@ -268,7 +268,7 @@ impl ObjectSink for Sink {
         digest: Option<[u8; 32]>,
     ) -> BoxFuture<'static, Result<[u8; 32], StoreError>> {
         Box::pin(async move {
-            let actual_digest: [u8; 32] = Sha256::digest(&self.body).into();
+            let actual_digest: [u8; 32] = sha256::digest(&self.body);
             let expected_digest = digest.or(self.info.digest);
             let has_wrong_len = self.info.len.is_some_and(|len| len != self.body.len() as u64);
             if has_wrong_len

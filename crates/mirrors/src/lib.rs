@@ -30,6 +30,7 @@ mod project_page;
 mod read_only;
 pub mod record;
 mod resource;
+mod sha256;
 mod subject;
 mod ties;
 mod xet;
@@ -54,6 +55,7 @@ pub use presets::{PRESETS, find_preset};
 pub use project_page::ProjectFile;
 pub use read_only::ReadOnlyPost;
 pub use resource::{FreshnessClass, Resource, StorageForm};
+pub use sha256::Sha256;
 pub use subject::RequestedArtifact;
 pub use ties::{IndexRelations, IndexedFile, PathAction};
 pub use xet::{

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::HeaderMap;
 use parking_lot::RwLock;
-use sha2::{Digest, Sha256};
+use straightway_mirrors::Sha256;
 
 pub(crate) use self::changes::TokenChange;
 use self::paths::PathPrefixes;
@@ -312,7 +312,7 @@ impl Token {
 }
 
 fn digest(bytes: &[u8]) -> [u8; 32] {
-    Sha256::digest(bytes).into()
+    Sha256::digest(bytes)
 }
 
 #[cfg(test)]

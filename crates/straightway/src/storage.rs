@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use sha2::{Digest as _, Sha256};
 use straightway_artifacts::{KeepStorage, disk_policy};
 use straightway_buffer::PoolStats;
 use straightway_cache::{
@@ -16,6 +15,7 @@ use straightway_cache::{
     SegmentInfo, SendOutcome, StoreOptions, ZeroCopyConfig, ZeroCopyManager, ZeroCopyStats,
 };
 use straightway_cluster::node::weighted_rank;
+use straightway_mirrors::Sha256;
 use straightway_proxy::{MissedPurgeCause, ResponseStore, TimedWriter};
 
 use crate::config::disks::default_data_dir;
@@ -269,7 +269,7 @@ impl Storage {
 
     /// Returns a hash that uniquely identifies this cache. It does not change when disks are added or removed.
     pub(crate) fn identity(&self) -> [u8; 32] {
-        Sha256::new_with_prefix("identity").chain_update(self.disks.secret()).finalize().into()
+        Sha256::new().chain_update("identity").chain_update(self.disks.secret()).finalize()
     }
 
     /// Returns the path of the data folder.

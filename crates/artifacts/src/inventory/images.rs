@@ -2,10 +2,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use data_encoding::HEXLOWER;
-use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{ImageDescriptor, ImageManifest};
+use straightway_mirrors::{ImageDescriptor, ImageManifest, Sha256};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 
 use super::artifact::{Artifact, ArtifactDocument, Attachment};

@@ -6,9 +6,9 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use foldhash::fast::RandomState;
-use sha2::{Digest as _, Sha256};
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_ledger::Text;
+use straightway_mirrors::Sha256;
 use straightway_proxy::keep::KEPT_ELSEWHERE_MARKER;
 
 use crate::placement::StemClaim;

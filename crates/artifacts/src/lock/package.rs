@@ -6,8 +6,7 @@ use pep440_rs::Version;
 use percent_encoding::percent_decode_str;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{ArtifactName, Digest, UpstreamLocation, find_preset};
+use straightway_mirrors::{ArtifactName, Digest, Sha256, UpstreamLocation, find_preset};
 
 use super::machine::TargetMachine;
 

@@ -5,9 +5,8 @@ use std::collections::HashSet;
 
 use data_encoding::HEXLOWER;
 use serde::de::IgnoredAny;
-use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::image::{SIGNATURE_ENDINGS, referrers_tag};
-use straightway_mirrors::{ArtifactName, ImageManifest};
+use straightway_mirrors::{ArtifactName, ImageManifest, Sha256};
 
 use super::carry_over;
 use super::error::WarmError;

@@ -2,7 +2,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use ring::digest::Context;
 use straightway_arrival::BackgroundHasher;
 use straightway_buffer::MemoryPool;
 use straightway_wire::CHUNK_BYTES;
@@ -20,6 +20,7 @@ use super::{ChunkSource, SnapshotMark};
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
 use crate::net::{Network, TransferSort};
+use crate::sha256;
 use crate::store::{ObjectInfo, StoreError};
 
 /// Sends objects to other members and fetches objects from them. Transfers wait if they exceed the concurrency limit per member and kind
@@ -245,8 +246,8 @@ pub struct Pull<About> {
     description: About,
     expected: ExpectedBody,
     body: BodyReader,
-    /// Hashes the body. `None` if only a part of it is fetched.
-    hasher: Option<BackgroundHasher<Sha256>>,
+    /// Hashes the body. `None` if only a part of it is fetched, or if the caller checks the digest.
+    hasher: Option<BackgroundHasher<Context>>,
     /// The trailer that follows the body, once it has arrived. The body's last bytes may still be waiting to be hashed.
     trailer: Option<Trailer>,
     /// The transfer's concurrency permit. It is released at the end of the body, because the caller may keep the `Pull` for much longer.
@@ -280,6 +281,11 @@ impl<About> Pull<About> {
         &self.description
     }
 
+    /// Leaves the check of the digest to the caller. The chunks' checksums and the length are still checked.
+    pub(crate) fn skip_digest(&mut self) {
+        self.hasher = None;
+    }
+
     /// Returns the next verified chunk, or `None` at the end of the body. For a whole body, `None` also means that its length and digest
     /// were correct.
     ///
@@ -311,7 +317,7 @@ impl<About> Pull<About> {
         let mut is_mismatch = expected.is_some_and(|len| self.body.len() != len);
         if let Some(hasher) = &mut self.hasher {
             let actual_digest: [u8; 32] =
-                hasher.finish().await.map_err(hash_error)?.finalize().into();
+                sha256::finish(hasher.finish().await.map_err(hash_error)?);
             let expected = self.expected.digest.or_else(|| self.trailer.as_ref()?.digest);
             is_mismatch |= expected.is_some_and(|digest| digest != actual_digest);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use iroh::endpoint::{RecvStream, SendStream, VarInt};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 use straightway_arrival::BackgroundHasher;
 use straightway_buffer::MemoryPool;
 use straightway_wire::{CHUNK_BYTES, QUIC_CUT, Segments, WireError};
@@ -14,6 +14,7 @@ use super::ChunkSource;
 use super::parts::{TransferFrame, TransferParser, encode_chunk, encode_end, encode_heartbeat};
 use super::talk::{Trailer, decode_trailer, encode_trailer, invalid};
 use crate::error::ClusterError;
+use crate::sha256;
 use crate::store::{BoxFuture, StoreError};
 
 /// A transfer times out after this long without progress.
@@ -250,7 +251,7 @@ impl TransferSender {
             }
         }
         let digest = match hasher {
-            Some(mut hasher) => Some(hasher.finish().await.map_err(hash_error)?.finalize().into()),
+            Some(mut hasher) => Some(sha256::finish(hasher.finish().await.map_err(hash_error)?)),
             None => source.digest(),
         };
         let trailer = Trailer { len, digest };
@@ -270,8 +271,8 @@ fn stream_error(error: &dyn std::fmt::Display) -> ClusterError {
     })
 }
 
-pub(super) fn new_hasher() -> BackgroundHasher<Sha256> {
-    BackgroundHasher::new(Sha256::new(), |hasher, bytes| hasher.update(bytes))
+pub(super) fn new_hasher() -> BackgroundHasher<Context> {
+    BackgroundHasher::new(Context::new(&SHA256), Context::update)
 }
 
 pub(super) fn hash_error(error: std::io::Error) -> StoreError {

@@ -2,10 +2,11 @@
 //!
 //! A blob is identified by its hex digest alone. The digest's length distinguishes the two OCI algorithms, SHA-256 and SHA-512.
 use data_encoding::HEXLOWER;
-use sha2::{Digest as _, Sha256, Sha512};
+use ring::digest::{SHA512, digest};
 
 use crate::digest::Digest;
 use crate::record::is_lower_hex;
+use crate::sha256::Sha256;
 
 const SHA256_DIGITS: usize = 64;
 const SHA512_DIGITS: usize = 128;
@@ -52,7 +53,7 @@ pub(super) fn is_blob_digest(algorithm: &str, hex: &str) -> bool {
 
 pub(super) fn has_digest(bytes: &[u8], hex: &str) -> bool {
     if hex.len() == SHA512_DIGITS {
-        HEXLOWER.encode(&Sha512::digest(bytes)) == hex
+        HEXLOWER.encode(digest(&SHA512, bytes).as_ref()) == hex
     } else {
         BundleBlob::of(bytes).hex == hex
     }

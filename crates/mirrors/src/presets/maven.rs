@@ -1,7 +1,8 @@
 //! Maven repositories.
 use data_encoding::HEXLOWER;
 use http::HeaderMap;
-use sha2::Digest as _;
+use ring::digest::{SHA512, digest};
+use sha1::Digest as _;
 
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{IndexEntry, IndexLookup, search_document};
@@ -9,6 +10,7 @@ use crate::preset::{
     Preset, PresetInfo, UpstreamLocation, file_name, header, parent, percent_decode,
 };
 use crate::resource::Resource;
+use crate::sha256::Sha256;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, PathAction};
 
@@ -137,8 +139,8 @@ impl Preset for Maven {
         Some(match path.rsplit('.').next()? {
             "md5" => HEXLOWER.encode(&md5::Md5::digest(index)),
             "sha1" => HEXLOWER.encode(&sha1::Sha1::digest(index)),
-            "sha256" => HEXLOWER.encode(&sha2::Sha256::digest(index)),
-            "sha512" => HEXLOWER.encode(&sha2::Sha512::digest(index)),
+            "sha256" => HEXLOWER.encode(&Sha256::digest(index)),
+            "sha512" => HEXLOWER.encode(digest(&SHA512, index).as_ref()),
             _ => return None,
         })
     }

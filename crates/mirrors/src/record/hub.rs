@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use data_encoding::HEXLOWER;
 use http::Response;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
@@ -16,6 +15,7 @@ use crate::hub::{
     FileTable, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner, TableRow,
 };
 use crate::hub_path::{COMMIT_HEADER, is_repository};
+use crate::sha256::Sha256;
 
 /// Derives an own model's commit from the names and digests of its files, which must be sorted and have no line break in a name. Clients
 /// pin commits, so the formula must never change.

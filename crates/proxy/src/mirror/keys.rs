@@ -8,8 +8,7 @@ use data_encoding::HEXLOWER;
 use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
-use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Resource, Rewrite};
+use straightway_mirrors::{Resource, Rewrite, Sha256};
 
 use crate::mirror::service::MirrorService;
 use crate::origin::accounts::BACKGROUND_HEADER;
@@ -194,7 +193,7 @@ fn has_one_form(resource: &Resource) -> bool {
 
 /// Hashes parts of a cache key. The hash is keyed, so that a list of keys does not help to guess a password.
 pub(super) fn hash(secret: [u8; 16], parts: &[&[u8]]) -> String {
-    let mut hasher = Sha256::new_with_prefix(secret);
+    let mut hasher = Sha256::new().chain_update(secret);
     for part in parts {
         hasher.update((part.len() as u64).to_le_bytes());
         hasher.update(part);

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderValue, Response};
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 use straightway_mirrors::record::{PageEdits, PageWriter};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -199,10 +199,7 @@ impl PageSource {
                 (state, hasher) = task.await.ok_or_log("a page cannot be parsed")?;
             }
         }
-        Some((
-            state,
-            self.version.unwrap_or_else(|| SourceVersion::Sha256(hasher.finalize().into())),
-        ))
+        Some((state, self.version.unwrap_or_else(|| SourceVersion::Sha256(hasher.finalize()))))
     }
 }
 

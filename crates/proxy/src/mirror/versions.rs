@@ -14,8 +14,9 @@ use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{FreshnessClass, IndexEntry, IndexRelations, PathAction, Preset, Search};
+use straightway_mirrors::{
+    FreshnessClass, IndexEntry, IndexRelations, PathAction, Preset, Search, Sha256,
+};
 use tokio::time::timeout;
 
 use super::fields::is_outage;

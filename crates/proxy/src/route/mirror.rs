@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
-use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Origin, Preset, Resource, UpstreamLocation, UpstreamService};
+use straightway_mirrors::{Origin, Preset, Resource, Sha256, UpstreamLocation, UpstreamService};
 
 use super::allow::ServerTrust;
 use super::listing::FileListing;

@@ -41,7 +41,7 @@ use data_encoding::HEXLOWER;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 use thiserror::Error;
 
 use crate::signing::AccessKeyCache;

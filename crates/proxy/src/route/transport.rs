@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 
 use super::hosts::{HostPattern, has_host_characters};
 

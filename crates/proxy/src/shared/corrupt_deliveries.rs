@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 
 use crate::bounded_table::BoundedTable;
 use crate::store::journal_file::JournalFile;

@@ -8,7 +8,7 @@ use reqsign_aws_v4::{Credential, EMPTY_STRING_SHA256, RequestSigner};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, SignRequest as _};
 use ring::hmac;
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 
 /// The signer and the access key for a request to a bucket.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ struct SigningCrypto;
 
 impl CryptoProvider for SigningCrypto {
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
-        Ok(Sha256::digest(input).into())
+        Ok(Sha256::digest(input))
     }
 
     fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32], Error> {

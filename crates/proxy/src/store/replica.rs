@@ -6,9 +6,8 @@ use std::time::Duration;
 use http::StatusCode;
 use http::header::{ETAG, LAST_MODIFIED, LOCATION};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use straightway_cache::CacheError;
-use straightway_mirrors::{Digest, Hasher, HubRequest};
+use straightway_mirrors::{Digest, Hasher, HubRequest, Sha256};
 
 use super::attributes::{DecodedAttributes, SliceLayout};
 use super::decode_cache::decode_cached;
@@ -240,7 +239,7 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
         entry.slices.map_or(0, |slices| slices.len),
         requested_ms,
     ];
-    let mut hasher = Sha256::new_with_prefix(numbers.map(u64::to_le_bytes).as_flattened());
+    let mut hasher = Sha256::new().chain_update(numbers.map(u64::to_le_bytes).as_flattened());
     hasher.update(HubRequest::commit_of(headers).unwrap_or_default());
     hasher.update(validator.map(http::HeaderValue::as_bytes).unwrap_or_default());
     hasher.finalize().first_chunk().copied().map(u64::from_le_bytes)

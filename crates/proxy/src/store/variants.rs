@@ -3,8 +3,8 @@ use bytes::{Buf, BufMut, Bytes};
 use data_encoding::HEXLOWER;
 use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, HeaderMap, VARY};
-use sha2::{Digest, Sha256};
 use straightway_caching::{Stored, variant_key};
+use straightway_mirrors::Sha256;
 
 use crate::upstream::fields::X_FORWARDED_PROTO;
 

@@ -7,7 +7,7 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls_platform_verifier::Verifier;
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 use thiserror::Error;
 
 use super::verifier::AllowlistCertVerifier;

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt as _, Limited};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 use tokio::time::timeout;
 
 use super::follow::{ChallengeHandler, LoginOutcome, RedirectCredentials, has_client_certificate};
@@ -90,7 +90,7 @@ impl<'a> TokenLogin<'a> {
             self.scope.unwrap_or_default().as_bytes(),
             credentials.map(HeaderValue::as_bytes).unwrap_or_default(),
         ];
-        Sha256::digest(parts.join(&b'\n')).into()
+        Sha256::digest(parts.join(&b'\n'))
     }
 
     async fn log_in(

@@ -3,7 +3,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 
 use super::values::parse_path;
 use super::{encoding, token_file};
@@ -66,7 +66,7 @@ impl ReferencedFile {
         }
         let bytes = std::fs::read(&path)?;
         let text = encoding::text(&bytes).map(|text| token_file::lines(&text).join("\n"));
-        Ok(Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into()))
+        Ok(Some(Sha256::digest(text.map_or(bytes, String::into_bytes))))
     }
 
     /// Returns a warning if this is a world-readable token file. Files on a separate read-only mount, such as container secrets, are

@@ -7,9 +7,9 @@ use base64::alphabet;
 use base64::engine::general_purpose::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use http::{HeaderMap, HeaderName};
-use md5::Md5;
-use sha2::{Digest as _, Sha256};
+use md5::{Digest as _, Md5};
 use straightway_caching::structured::members;
+use straightway_mirrors::Sha256;
 use thiserror::Error;
 
 /// The name of the `Repr-Digest` header, which the `http` crate does not define.
@@ -115,7 +115,7 @@ impl AnnouncedDigests {
 
     /// Returns the body's SHA-256, or `None` if the body does not match the digests that the request declared.
     pub(crate) fn verify(&self, hasher: BodyHasher) -> Option<[u8; 32]> {
-        let sha256: [u8; 32] = hasher.sha256.finalize().into();
+        let sha256: [u8; 32] = hasher.sha256.finalize();
         let md5: Option<[u8; 16]> = hasher.md5.map(|md5| md5.finalize().into());
         let is_match = self.sha256.iter().all(|expected| *expected == sha256)
             && self.md5.iter().all(|expected| Some(*expected) == md5);

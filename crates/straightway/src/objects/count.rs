@@ -2,8 +2,8 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use straightway_cache::{CacheError, ObjectMeta, Purge};
+use straightway_mirrors::Sha256;
 use tokio::time::{Instant, timeout_at};
 
 use super::error::ObjectError;

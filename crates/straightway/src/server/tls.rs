@@ -13,7 +13,7 @@ use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 use tokio_rustls::TlsAcceptor;
 
 use crate::certificate::ServedCertificate;
@@ -85,7 +85,7 @@ impl CertificateFiles {
         let digest_file = |path: &Path| -> Option<[u8; 32]> {
             // Hash only regular files. Reading a pipe here would consume its content before the certificate is loaded.
             let content = path.is_file().then(|| std::fs::read(path))?.ok()?;
-            Some(Sha256::digest(content).into())
+            Some(Sha256::digest(content))
         };
         Self { seen: [digest_file(&paths.cert), digest_file(&paths.key)], paths: paths.clone() }
     }

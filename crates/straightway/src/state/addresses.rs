@@ -6,7 +6,7 @@ use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 
 use crate::config::groups::ListenerSettings;
 use crate::config::options::DEFAULT_FILE;

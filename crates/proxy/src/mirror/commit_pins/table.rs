@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 
 use super::commit::Commit;
 
@@ -28,7 +28,7 @@ impl CommitPinKey {
             hasher.update((text.len() as u64).to_le_bytes());
             hasher.update(text.as_bytes());
         }
-        Self(address, hasher.finalize().into())
+        Self(address, hasher.finalize())
     }
 }
 

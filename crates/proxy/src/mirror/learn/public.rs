@@ -5,9 +5,8 @@
 use futures_util::StreamExt as _;
 use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use sha2::{Digest as _, Sha256};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{FreshnessClass, HubRequest, StorageForm};
+use straightway_mirrors::{FreshnessClass, HubRequest, Sha256, StorageForm};
 
 use super::{MAX_PREFETCH_BYTES, PrefetchJob, path_of, store_name};
 use crate::cache::response::ProxyResponse;
@@ -149,7 +148,7 @@ impl PrefetchJob {
 async fn digest_of(response: ProxyResponse) -> Result<[u8; 32], ReadFailure> {
     let mut hasher = Sha256::new();
     read_body(response, MAX_PREFETCH_BYTES, |bytes| hasher.update(bytes)).await?;
-    Ok(hasher.finalize().into())
+    Ok(hasher.finalize())
 }
 
 /// Waits for the end of a body, without decoding it. Fails if it exceeds `MAX_PREFETCH_BYTES`.

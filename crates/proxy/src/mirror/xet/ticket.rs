@@ -5,7 +5,7 @@
 use data_encoding::BASE64URL_NOPAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+use straightway_mirrors::Sha256;
 use thiserror::Error;
 
 use super::tokens::TokenId;
@@ -82,7 +82,8 @@ impl XetTicket {
 
 impl TicketKey {
     pub(super) fn new(secret: [u8; 16], route: &str) -> Option<Self> {
-        let key = Sha256::new_with_prefix("xet ticket 1").chain_update(secret).chain_update(route);
+        let key =
+            Sha256::new().chain_update("xet ticket 1").chain_update(secret).chain_update(route);
         UnboundKey::new(&CHACHA20_POLY1305, &key.finalize()).ok().map(LessSafeKey::new).map(Self)
     }
 

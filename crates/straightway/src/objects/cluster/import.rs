@@ -10,11 +10,11 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
 use straightway_buffer::Reason;
 use straightway_cache::{CacheError, ObjectMeta};
 use straightway_cluster::catalogue::Condition;
 use straightway_cluster::{Cluster, ClusterError, ObjectInfo};
+use straightway_mirrors::Sha256;
 use tokio::time::{Instant, sleep};
 
 use super::store::store_options;
@@ -269,7 +269,7 @@ async fn import(
         writer.write(&chunk).await?;
         offset = end;
     }
-    let digest = hasher.finish().await.map_err(|_| CacheError::Closed)?.finalize().into();
+    let digest = hasher.finish().await.map_err(|_| CacheError::Closed)?.finalize();
     writer.finish(Some(digest)).await?;
     info.digest = Some(digest);
     cluster.put(new_object.id(), info, Condition::Absent).await?;

@@ -3,13 +3,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 use straightway_buffer::Reason;
 use straightway_cache::{CacheError, Object, ObjectMeta, StoreOptions};
 use straightway_cluster::catalogue::Entry;
 use straightway_cluster::{
     BoxFuture, ObjectId, ObjectInfo, ObjectReader, ObjectSink, ObjectStore, StoreError, Written,
 };
+use straightway_mirrors::Sha256;
 use straightway_proxy::{BackgroundHasher, TimedWriter};
 
 use crate::clock::now_ms;
@@ -201,8 +201,7 @@ impl ObjectSink for ReplicaWriter {
     ) -> BoxFuture<'static, Result<[u8; 32], StoreError>> {
         Box::pin(async move {
             let Self { writer, mut hasher } = *self;
-            let actual_digest: [u8; 32] =
-                hasher.finish().await.map_err(hash_error)?.finalize().into();
+            let actual_digest: [u8; 32] = hasher.finish().await.map_err(hash_error)?.finalize();
             if digest.is_some_and(|expected_digest| expected_digest != actual_digest) {
                 return Err(StoreError::Digest);
             }

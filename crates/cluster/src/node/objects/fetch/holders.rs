@@ -12,14 +12,18 @@ use crate::node::objects::replicas::Replicas;
 use crate::store::{ObjectInfo, StoreError};
 use crate::transfer::Pull;
 
+/// Maximum length of an object that the transfer hashes, so that its readers need not wait for the disk. The store hashes every object, and
+/// for a longer one, a second hash would take more time than that wait.
+const MAX_EARLY_CHECK_BYTES: u64 = 256 * 1024;
+
 /// Reads an object from the members that hold it, nearest first. If a member fails, the next member resumes at the same offset.
 pub(super) struct HolderReader {
     replicas: Arc<Replicas>,
     entry: Arc<ObjectEntry>,
     untried_holders: std::vec::IntoIter<RaftId>,
     current_pull: Option<(RaftId, Pull<ObjectInfo>)>,
-    /// Whether the whole object came from one member. If so, the transfer has already verified the object's digest.
-    has_single_source: bool,
+    /// Whether the transfer verifies the object's digest, for which the whole object must come from one member.
+    checks_digest: bool,
     last_error: ClusterError,
 }
 
@@ -30,7 +34,7 @@ impl HolderReader {
             entry: entry.clone(),
             untried_holders: replicas.peers.holders(entry).into_iter(),
             current_pull: None,
-            has_single_source: false,
+            checks_digest: false,
             last_error: no_holder_error(),
         }
     }
@@ -43,9 +47,12 @@ impl HolderReader {
     async fn begin(&mut self, peer: RaftId, offset: u64) -> Result<(), ClusterError> {
         let transfers = &self.replicas.transfers;
         let object = self.entry.object;
-        let pull = transfers.pull(peer, object, (offset, None), TransferSort::Store).await?;
+        let mut pull = transfers.pull(peer, object, (offset, None), TransferSort::Store).await?;
         check_digest(peer, pull.about(), &self.entry)?;
-        self.has_single_source = offset == 0;
+        self.checks_digest = offset == 0 && self.entry.len <= MAX_EARLY_CHECK_BYTES;
+        if !self.checks_digest {
+            pull.skip_digest();
+        }
         self.current_pull = Some((peer, pull));
         Ok(())
     }
@@ -85,7 +92,7 @@ impl Upstream for HolderReader {
     }
 
     fn is_verified(&self) -> bool {
-        self.has_single_source
+        self.checks_digest
     }
 }
 

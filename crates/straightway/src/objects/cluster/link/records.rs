@@ -1,11 +1,11 @@
 //! Legacy records of kept content, which releases before the ledger stored as cluster objects. A record's metadata is in the catalogue, and
 //! its body is in the members' caches.
-use sha2::{Digest as _, Sha256};
 use straightway_artifacts::cluster::{LegacyRecordContent, LegacyRecordEntry, LogError};
 use straightway_buffer::Reason;
 use straightway_cache::{Object, StoreOptions};
 use straightway_cluster::catalogue::{Condition, Entry};
 use straightway_cluster::{Cluster, ObjectInfo, PutOutcome};
+use straightway_mirrors::Sha256;
 
 use crate::clock::now_ms;
 use crate::objects::cluster::local_copy;
@@ -69,7 +69,7 @@ pub(super) async fn write(
         return Ok(cluster.remove(&key, condition).await?.is_some());
     };
     let object = cluster.new_object();
-    let digest = Sha256::digest(&body).into();
+    let digest = Sha256::digest(&body);
     store_copy(storage, &object_key(object.id()), &body, digest).await?;
     let info = ObjectInfo {
         key,
