@@ -1,34 +1,39 @@
 //! [`BackgroundHasher`]: hashes a long body on another thread, while the caller's thread receives the next bytes and serves other clients.
-use std::io;
-use std::sync::LazyLock;
+use std::sync::{Arc, mpsc};
+use std::{io, thread};
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
-use tokio::task::{JoinHandle, spawn_blocking};
+use parking_lot::Mutex;
+use tokio::sync::{OnceCell, oneshot};
+use tokio::task::spawn_blocking;
 
 /// Number of bytes that a background thread hashes in one batch. For shorter input, switching threads would cost more than hashing.
 const BATCH_BYTES: usize = 256 * 1024;
 const LARGE_BATCH_BYTES: usize = 2 << 20;
+/// Number of bytes that a hasher with large batches hashes on the caller's thread. That thread drives the other files of a command too.
+const LARGE_BATCH_INLINE_BYTES: usize = 32 * 1024;
 /// Each chunk counts as at least this many bytes towards the batch size, because even a tiny chunk may keep a whole read buffer allocated.
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
 
-/// Limits concurrent background hashing to one batch per CPU core.
-static HASH_PERMITS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
+/// The batches that wait for a thread, at most one for each hasher.
+static QUEUE: OnceCell<mpsc::Sender<Job>> = OnceCell::const_new();
+
+type Job = Box<dyn FnOnce() + Send>;
 
 /// Feeds one body into the hasher state `S`, on a background thread if the body is long. Buffers at most two batches of input. Hashing
-/// fails only during runtime shutdown.
+/// fails only during runtime shutdown, or if no thread can be started.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct BackgroundHasher<S> {
     /// The hasher state. `None` while `job` owns it.
     state: Option<S>,
-    job: Option<JoinHandle<io::Result<S>>>,
+    job: Option<oneshot::Receiver<S>>,
     update_fn: fn(&mut S, &[u8]),
     /// The chunks that wait to be hashed.
     batch: Vec<Bytes>,
     batch_bytes: usize,
     max_batch_bytes: usize,
+    max_inline_bytes: usize,
     total_bytes: usize,
 }
 
@@ -42,6 +47,7 @@ impl<S: Send + 'static> BackgroundHasher<S> {
             batch: Vec::new(),
             batch_bytes: 0,
             max_batch_bytes: BATCH_BYTES,
+            max_inline_bytes: BATCH_BYTES,
             total_bytes: 0,
         }
     }
@@ -50,7 +56,11 @@ impl<S: Send + 'static> BackgroundHasher<S> {
     /// hashers does not grow with the number of clients.
     #[must_use]
     pub fn with_large_batches(self) -> Self {
-        Self { max_batch_bytes: LARGE_BATCH_BYTES, ..self }
+        Self {
+            max_batch_bytes: LARGE_BATCH_BYTES,
+            max_inline_bytes: LARGE_BATCH_INLINE_BYTES,
+            ..self
+        }
     }
 
     /// Adds the next chunk to the hash. Waits if a batch is full while the previous one is being
@@ -64,7 +74,9 @@ impl<S: Send + 'static> BackgroundHasher<S> {
     /// [`Self::flush_if_full`] afterwards.
     pub fn push(&mut self, chunk: Bytes) {
         self.total_bytes = self.total_bytes.saturating_add(chunk.len());
-        if let Some(state) = self.state.as_mut().filter(|_| self.total_bytes <= BATCH_BYTES) {
+        if let Some(state) =
+            self.state.as_mut().filter(|_| self.total_bytes <= self.max_inline_bytes)
+        {
             (self.update_fn)(state, &chunk);
         } else {
             self.batch_bytes += chunk.len().max(MIN_CHUNK_BYTES);
@@ -87,24 +99,23 @@ impl<S: Send + 'static> BackgroundHasher<S> {
     }
 
     async fn spawn_batch(&mut self) -> io::Result<()> {
+        let queue = match QUEUE.get() {
+            Some(queue) => queue,
+            None => Box::pin(QUEUE.get_or_try_init(start_threads)).await?,
+        };
         let mut state = self.take_state().await?;
         let update_fn = self.update_fn;
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
-        // Acquire the permit in a separate task. The caller's future may go unpolled while its client is slow, and would tie up the permit
-        // for that time.
-        self.job = Some(tokio::spawn(async move {
-            let permit = HASH_PERMITS.acquire().await;
-            let hash_task = spawn_blocking(move || {
-                let _permit = permit;
-                for chunk in batch {
-                    update_fn(&mut state, &chunk);
-                }
-                state
-            });
-            Ok(hash_task.await?)
-        }));
-        Ok(())
+        let (sender, receiver) = oneshot::channel();
+        self.job = Some(receiver);
+        let job = move || {
+            for chunk in batch {
+                update_fn(&mut state, &chunk);
+            }
+            drop(sender.send(state));
+        };
+        queue.send(Box::new(job)).map_err(|_| io::ErrorKind::Interrupted.into())
     }
 
     async fn take_state(&mut self) -> io::Result<S> {
@@ -113,14 +124,34 @@ impl<S: Send + 'static> BackgroundHasher<S> {
         };
         let result = job.await;
         self.job = None;
-        result?
+        result.map_err(|_| io::ErrorKind::Interrupted.into())
     }
+}
+
+/// Starts one thread for each core. A thread takes the next batch without sleeping, so it keeps its core. Threads that are woken for each
+/// batch tend to share the core of the thread that wakes them.
+async fn start_threads() -> io::Result<mpsc::Sender<Job>> {
+    let (queue, jobs) = mpsc::channel::<Job>();
+    let jobs = Arc::new(Mutex::new(jobs));
+    let start = move || {
+        let jobs = jobs.clone();
+        let jobs = std::iter::from_fn(move || jobs.lock().recv().ok());
+        thread::Builder::new().name("sw-hash".to_owned()).spawn(|| jobs.for_each(|job| job()))
+    };
+    // A thread inherits the scheduling of its parent, and these must not compete like a network thread.
+    let starting = spawn_blocking(move || {
+        start()?;
+        for _ in 1..thread::available_parallelism().map_or(1, usize::from) {
+            // Fewer threads are only slower.
+            drop(start());
+        }
+        Ok(queue)
+    });
+    starting.await?
 }
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use super::*;
 
     #[tokio::test]
