@@ -2,10 +2,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, StreamExt as _};
 use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Purge, Purged};
 use straightway_proxy::ResponseStore;
-use straightway_proxy::keep::{ReplicaObjectId, ReplicaStream};
+use straightway_proxy::keep::ReplicaObjectId;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::error::KeepError;
@@ -80,16 +83,37 @@ impl KeepStorage {
         Err(CacheError::Stalled)
     }
 
-    /// Opens a replica's object in order to verify it. Returns `None` if it is missing, or after logging why it cannot be read.
-    pub(crate) async fn open_to_verify(&self, object: &ReplicaObjectId) -> Option<ReplicaStream> {
-        self.responses.send_replica(object, 0).await.unwrap_or_else(|error| {
-            let error = &error as &dyn std::error::Error;
-            tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");
-            None
-        })
+    /// Reads a replica's object from the disk itself, and returns the [ID of that copy](straightway_cache::ReadBack::copy_id) with its
+    /// bytes. They end early at damage, which stays in place. Returns `None` if the object is missing or cannot be opened.
+    pub(crate) async fn open_to_verify(
+        &self,
+        object: ReplicaObjectId,
+    ) -> Option<(u64, BoxStream<'_, Bytes>)> {
+        let responses = self.responses.clone();
+        let open = || async move {
+            let opening = spawn_blocking(move || responses.read_back_replica(&object));
+            opening.await.map_err(|_| CacheError::Closed)?
+        };
+        let object =
+            self.watch.limit(self.timeout, open).await.inspect_err(log_unreadable).ok()??;
+        let copy_id = object.copy_id();
+        let steps = stream::unfold(object, move |mut object| async move {
+            object.position()?;
+            let chunks = self.watch.limit(self.timeout, || object.read()).await;
+            Some((stream::iter(chunks.inspect_err(log_unreadable).ok()?), object))
+        });
+        Some((copy_id, steps.flatten().boxed()))
     }
 
     pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {
         self.watch.limit(self.timeout, || self.disks.release(name)).await
+    }
+}
+
+fn log_unreadable(error: &CacheError) {
+    // A copy that was removed or moved is no fault, and damage is logged when its object is dropped.
+    if !matches!(error, CacheError::PreconditionFailed { .. } | CacheError::Corrupt { .. }) {
+        let error = error as &dyn std::error::Error;
+        tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");
     }
 }

@@ -22,8 +22,10 @@ use crate::keep::KeptVersions;
 use crate::ledger::LEDGER_STEM;
 use crate::service::Artifacts;
 
-/// The number of files verified concurrently, so that disk reads overlap with hashing.
-const MAX_CONCURRENT_CHECKS: usize = 4;
+/// The number of files that a cluster verifies concurrently. Each has a long call at every member, and clients need calls too.
+const CLUSTER_CONCURRENT_CHECKS: usize = 4;
+/// Maximum number of files that a single node verifies concurrently. Each takes about 5 MiB of buffers.
+const MAX_CONCURRENT_CHECKS: usize = 16;
 /// The number of versions that are requested as by a client within the timeout of one inventory scan.
 const TRIALS_PER_SCAN: usize = 1000;
 
@@ -94,7 +96,7 @@ impl Artifacts {
 }
 
 impl Verification {
-    /// Verifies and repairs the selected artifacts. Takes as long as the disks need to read all replicas twice.
+    /// Verifies and repairs the selected artifacts. Takes as long as it takes to read and hash all replicas.
     ///
     /// # Errors
     /// The caches cannot be listed after the checks.
@@ -228,7 +230,14 @@ impl Verification {
             report_progress(len);
             (stem, check)
         });
-        let mut checks = checks.buffer_unordered(MAX_CONCURRENT_CHECKS);
+        let concurrency = if keeps.cluster().is_some() {
+            CLUSTER_CONCURRENT_CHECKS
+        } else {
+            // With more files than cores, a batch is ready whenever a core has hashed the previous one.
+            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            (cores + 3).min(MAX_CONCURRENT_CHECKS)
+        };
+        let mut checks = checks.buffer_unordered(concurrency);
         while let Some((stem, last)) = checks.next().await {
             let first =
                 self.histories.remove(&stem).map_or_else(|| last.clone(), |history| history.first);

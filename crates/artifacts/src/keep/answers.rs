@@ -86,7 +86,7 @@ impl Keeps {
                 MemberAnswer::ReadBack(ReadBackReport { damaged, ..ReadBackReport::default() })
             }
             MemberCall::ReadBack { stem, from } => {
-                let report = self.scrubber.verify_stem(&stem, from).await;
+                let report = self.scrubber.verify_stem(&stem, from, &[]).await;
                 MemberAnswer::ReadBack(report.map_err(|error| call_error(error.into()))?)
             }
             MemberCall::LastChecks(stems) => {
@@ -102,8 +102,8 @@ impl Keeps {
                 MemberAnswer::LastChecks(checks)
             }
             MemberCall::Fingerprint(replica_object) => MemberAnswer::Fingerprint(
-                match self.storage().open_to_verify(&replica_object).await {
-                    Some((_, bytes)) => PartHasher::default().hash_part(bytes).await.ok(),
+                match self.storage().open_to_verify(replica_object).await {
+                    Some((_, bytes)) => PartHasher::fingerprint(bytes).await,
                     None => None,
                 },
             ),

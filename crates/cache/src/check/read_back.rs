@@ -6,7 +6,7 @@ use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::sync::Arc;
 
-use straightway_buffer::PooledBuffer;
+use bytes::Bytes;
 
 use crate::error::CacheError;
 use crate::format::crc32c;
@@ -53,7 +53,7 @@ enum StepFailure {
 struct ExtentReader<'a> {
     reads: &'a ReadContext,
     version: Version,
-    buffer: PooledBuffer,
+    buffer: Bytes,
     /// The file offset of the bytes in `buffer`, or `u64::MAX` before the first read.
     buffer_offset: u64,
     _pin: PinGuard<'a>,
@@ -119,37 +119,63 @@ impl ReadBack {
         Ok(bytes)
     }
 
+    /// Like [`Self::step`], but returns the checked bytes without copying them, and never drops the object.
+    pub async fn read(&mut self) -> Result<Vec<Bytes>, CacheError> {
+        let mut check = self.clone();
+        let job = move || {
+            let mut chunks = Vec::new();
+            match check.try_step(&mut |chunk| chunks.push(chunk)) {
+                Ok(_) => Ok((check, chunks)),
+                Err(failure) => Err(check.error_for(failure)),
+            }
+        };
+        let (check, chunks) =
+            self.reads.blocking_pool.run(job).await.ok_or(CacheError::Closed)??;
+        *self = check;
+        Ok(chunks)
+    }
+
     fn step_blocking(&mut self) -> Result<u64, CacheError> {
         let may_drop_unreadable = self.drops_unreadable && self.reads.can_read_superblock();
-        let outcome = self.try_step();
-        let key = || self.key.to_string();
-        match outcome {
-            Ok(bytes) => Ok(bytes),
-            Err(StepFailure::Gone) => Err(CacheError::PreconditionFailed { key: key() }),
-            Err(StepFailure::Other(error)) => Err(error),
+        let failure = match self.try_step(&mut drop) {
+            Ok(bytes) => return Ok(bytes),
             Err(StepFailure::Unreadable(source))
-                if !(may_drop_unreadable && self.reads.is_bad_sector(&source)) =>
+                if may_drop_unreadable && self.reads.is_bad_sector(&source) =>
             {
-                Err(self.reads.disk.io_error("checking an object", source))
+                StepFailure::Damaged
             }
-            Err(StepFailure::Damaged | StepFailure::Unreadable(_)) => {
-                let catalog = &self.reads.catalog;
-                match &self.description {
-                    Some(description) => {
-                        catalog.drop_unusable(description, self.location, Removal::Corrupt);
-                    }
-                    None => catalog.forget_unreadable(self.hash, self.location),
+            Err(failure) => failure,
+        };
+        if matches!(failure, StepFailure::Damaged) {
+            let catalog = &self.reads.catalog;
+            match &self.description {
+                Some(description) => {
+                    catalog.drop_unusable(description, self.location, Removal::Corrupt);
                 }
-                Err(CacheError::Corrupt { key: key() })
+                None => catalog.forget_unreadable(self.hash, self.location),
             }
+        }
+        Err(self.error_for(failure))
+    }
+
+    fn error_for(&self, failure: StepFailure) -> CacheError {
+        let key = self.key.to_string();
+        match failure {
+            StepFailure::Gone => CacheError::PreconditionFailed { key },
+            StepFailure::Damaged => CacheError::Corrupt { key },
+            StepFailure::Unreadable(source) => {
+                self.reads.disk.io_error("checking an object", source)
+            }
+            StepFailure::Other(error) => error,
         }
     }
 
-    fn try_step(&mut self) -> Result<u64, StepFailure> {
+    /// Checks the next piece. `on_chunk` gets its bytes, which are sound only if the step succeeds.
+    fn try_step(&mut self, on_chunk: &mut dyn FnMut(Bytes)) -> Result<u64, StepFailure> {
         let Some(position) = self.position else { return Ok(0) };
         let reads = self.reads.clone();
         let pinned = reads.catalog.find_and_pin(self.hash).ok_or(StepFailure::Gone)?;
-        let mut extent = ExtentReader::new(&reads, pinned)?;
+        let mut extent = ExtentReader::new(&reads, pinned);
         if !pinned.0.is_same_extent(self.location) {
             return Err(StepFailure::Gone);
         }
@@ -160,10 +186,12 @@ impl ReadBack {
         let len = object.meta.len;
         let checked_range = match object.extras.divided {
             _ if position >= len => len..len,
-            Some(divided) => self.check_part(divided, divided.part_at(position, len), len)?,
+            Some(divided) => {
+                self.check_part(divided, divided.part_at(position, len), len, on_chunk)?
+            }
             None => {
                 let start = position / STEP_BYTES * STEP_BYTES;
-                extent.check_body(&object, start..len.min(start + STEP_BYTES))?
+                extent.check_body(&object, start..len.min(start + STEP_BYTES), on_chunk)?
             }
         };
         self.position = Some(checked_range.end).filter(|end| *end < len);
@@ -177,6 +205,7 @@ impl ReadBack {
         divided: DividedBody,
         part: u64,
         len: u64,
+        on_chunk: &mut dyn FnMut(Bytes),
     ) -> Result<Range<u64>, StepFailure> {
         let catalog = &self.reads.catalog;
         let hash = catalog.part_hash(divided.body_id, part);
@@ -190,13 +219,13 @@ impl ReadBack {
                     .is_some_and(|location| location.is_same_extent(self.location));
             return Err(if is_kept { StepFailure::Damaged } else { StepFailure::Gone });
         };
-        let mut extent = ExtentReader::new(&self.reads, pinned)?;
+        let mut extent = ExtentReader::new(&self.reads, pinned);
         let description = extent.read_header(hash)?;
         let range = divided.part_range(part, len);
         if description.meta.len != range.end - range.start {
             return Err(StepFailure::Damaged);
         }
-        extent.check_body(&description, 0..description.meta.len)?;
+        extent.check_body(&description, 0..description.meta.len, on_chunk)?;
         Ok(range)
     }
 }
@@ -207,12 +236,10 @@ impl<'a> ExtentReader<'a> {
     fn new(
         reads: &'a Arc<ReadContext>,
         (location, (first_region, seq)): (Location, (u32, u64)),
-    ) -> Result<Self, StepFailure> {
+    ) -> Self {
         let pin = PinGuard::new(reads, first_region);
-        let buffer = reads.disk.spare_buffer(LONG_BUFFER_BYTES);
-        let buffer = buffer.map_err(|error| StepFailure::Other(error.into()))?;
         let version = Version { unit: location.offset_units(), seq };
-        Ok(Self { reads, version, buffer, buffer_offset: u64::MAX, _pin: pin })
+        Self { reads, version, buffer: Bytes::new(), buffer_offset: u64::MAX, _pin: pin }
     }
 
     /// Reads and parses the stored header. Fails if the header is damaged or its key hash differs from `hash`.
@@ -221,9 +248,9 @@ impl<'a> ExtentReader<'a> {
         let version = self.version;
         let offset = version.unit * UNIT_BYTES;
         let prefix = self.read_range(offset..offset + UNIT_BYTES, 0)?;
-        let len = ExtentHeader::peek_len(prefix).ok_or(StepFailure::Damaged)?;
+        let len = ExtentHeader::peek_len(&prefix).ok_or(StepFailure::Damaged)?;
         let header = self.read_range(offset..offset + len as u64, 0)?;
-        let description = reads.parse_header(header, version);
+        let description = reads.parse_header(&header, version);
         description.filter(|description| description.hash == hash).ok_or(StepFailure::Damaged)
     }
 
@@ -233,6 +260,7 @@ impl<'a> ExtentReader<'a> {
         &mut self,
         extent: &ExtentDescription,
         range: Range<u64>,
+        on_chunk: &mut dyn FnMut(Bytes),
     ) -> Result<Range<u64>, StepFailure> {
         let is_whole = range == (0..extent.meta.len);
         let end_of_trailer = extent.trailer_offset + extent.trailer_len() as u64;
@@ -241,12 +269,14 @@ impl<'a> ExtentReader<'a> {
         for start in range.clone().step_by(CHUNK_BYTES) {
             let chunk =
                 extent.body_offset + start..extent.body_offset + range.end.min(start + CHUNK);
-            checksums.extend(crc32c(self.read_range(chunk, read_ahead_end)?).to_le_bytes());
+            let chunk = self.read_range(chunk, read_ahead_end)?;
+            checksums.extend(crc32c(&chunk).to_le_bytes());
+            on_chunk(chunk);
         }
         let is_intact = if is_whole {
-            let stored_checksums =
-                extent.parse_checksums(self.read_range(extent.trailer_offset..end_of_trailer, 0)?);
-            stored_checksums
+            let trailer = self.read_range(extent.trailer_offset..end_of_trailer, 0)?;
+            extent
+                .parse_checksums(&trailer)
                 .is_some_and(|stored_checksums| stored_checksums.as_flattened() == checksums)
         } else {
             let checksum_offset = extent.trailer_offset + range.start / CHUNK * 4;
@@ -258,7 +288,7 @@ impl<'a> ExtentReader<'a> {
 
     /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `read_ahead_end`, so that a bad sector in the next object
     /// does not count as damage to this object.
-    fn read_range(&mut self, range: Range<u64>, read_ahead_end: u64) -> Result<&[u8], StepFailure> {
+    fn read_range(&mut self, range: Range<u64>, read_ahead_end: u64) -> Result<Bytes, StepFailure> {
         let to_index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         if range.start < self.buffer_offset
             || range.end - self.buffer_offset > self.buffer.len() as u64
@@ -266,15 +296,20 @@ impl<'a> ExtentReader<'a> {
             self.buffer_offset = range.start / BLOCK_BYTES * BLOCK_BYTES;
             let len =
                 range.end.max(read_ahead_end).next_multiple_of(BLOCK_BYTES) - self.buffer_offset;
-            let resized = self.buffer.set_len(to_index(len).min(LONG_BUFFER_BYTES));
+            // Earlier chunks may still refer to the previous buffer. If none does, the pool hands it out again.
+            self.buffer = Bytes::new();
+            let buffer = self.reads.disk.spare_buffer(LONG_BUFFER_BYTES);
+            let mut buffer = buffer.map_err(|error| StepFailure::Other(error.into()))?;
+            let resized = buffer.set_len(to_index(len).min(LONG_BUFFER_BYTES));
             resized.map_err(|error| StepFailure::Other(error.into()))?;
-            let buffers = &mut [IoSliceMut::new(&mut self.buffer)];
+            let buffers = &mut [IoSliceMut::new(&mut buffer)];
             let read = self.reads.device.read_direct(buffers, self.buffer_offset);
             read.map_err(StepFailure::Unreadable)?;
+            self.buffer = buffer.freeze();
         }
         let buffer_range =
             to_index(range.start - self.buffer_offset)..to_index(range.end - self.buffer_offset);
-        self.buffer.get(buffer_range).ok_or(StepFailure::Damaged)
+        Ok(self.buffer.slice_ref(self.buffer.get(buffer_range).ok_or(StepFailure::Damaged)?))
     }
 }
 

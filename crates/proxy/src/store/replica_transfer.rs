@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
-use straightway_cache::CacheError;
+use straightway_cache::{CacheError, ReadBack};
 use straightway_caching::{Policy, Stored};
 use thiserror::Error;
 
@@ -125,6 +125,25 @@ impl ResponseStore {
         }
         header.len = entry.object.len();
         Ok(Some((header, store.stream_body(StoredResponse { slices: None, ..entry }).boxed())))
+    }
+
+    /// Begins to read a replica's object from the disk itself. Returns `Ok(None)` if this member lacks the object in that version. Blocks.
+    pub fn read_back_replica(
+        &self,
+        object: &ReplicaObjectId,
+    ) -> Result<Option<ReadBack>, CacheError> {
+        let disks = self.cache.untimed();
+        let read_back = |key: &str| disks.disk_of(key).read_back(key);
+        // Choose the copy before its version is checked, so that reading fails if it is replaced in between.
+        let unsliced = read_back(&object.key);
+        let entry = disks.disk_of(&object.key).try_inspect(&object.key)?;
+        let entry = entry
+            .and_then(StoredResponse::from_object)
+            .filter(|entry| version_of(entry) == Some(object.version));
+        Ok(entry.and_then(|entry| match object.slice {
+            Some(index) => read_back(&entry.sliced_body()?.slice_key(index)),
+            None => unsliced,
+        }))
     }
 
     /// Copies the slices with the indices in `parts` from other members, and then stores the response headers. `sources` holds

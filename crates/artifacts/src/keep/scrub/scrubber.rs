@@ -136,7 +136,8 @@ impl Scrubber {
     }
 
     /// Verifies the objects under the key prefix `stem` at full speed, starting at `cursor`. If that takes more than a few seconds, returns
-    /// early with a cursor. Cancel-safe.
+    /// early with a cursor. `sound_copies` has the sorted IDs of the copies that the caller has just read from the disk, which count as
+    /// verified. Cancel-safe.
     ///
     /// # Errors
     /// A disk fails, or does not answer.
@@ -144,6 +145,7 @@ impl Scrubber {
         &self,
         stem: &str,
         cursor: Option<ReadBackCursor>,
+        sound_copies: &[u64],
     ) -> Result<ReadBackReport, CacheError> {
         let started_at = Instant::now();
         let mut report = ReadBackReport::default();
@@ -153,6 +155,10 @@ impl Scrubber {
             for mut object in repeat_with(|| self.object(&key)).take(MAX_VERIFY_ATTEMPTS).flatten()
             {
                 let copy_id = object.copy_id();
+                if sound_copies.binary_search(&copy_id).is_ok() {
+                    self.record_check(&object).await;
+                    break;
+                }
                 if let Some(cursor) = cursor.as_ref().filter(|cursor| cursor.copy == copy_id) {
                     object.seek(cursor.offset);
                 }
@@ -289,16 +295,22 @@ impl Scrubber {
     async fn step(&self, object: &mut ReadBack) -> Result<StepOutcome, CacheError> {
         match self.storage.watch.limit(self.storage.timeout, || object.step()).await {
             Ok(bytes) => {
-                if object.position().is_none() && self.storage.disks.is_kept(object.key()) {
-                    self.lock_log().await.record(object.copy_id(), now_secs());
-                } else if object.position().is_none() {
-                    self.unkept_checks.insert(object.copy_id(), now_secs());
+                if object.position().is_none() {
+                    self.record_check(object).await;
                 }
                 Ok(StepOutcome::Intact(bytes))
             }
             Err(CacheError::Corrupt { .. }) => Ok(StepOutcome::Damaged),
             Err(CacheError::PreconditionFailed { .. }) => Ok(StepOutcome::Gone),
             Err(error) => Err(error),
+        }
+    }
+
+    async fn record_check(&self, object: &ReadBack) {
+        if self.storage.disks.is_kept(object.key()) {
+            self.lock_log().await.record(object.copy_id(), now_secs());
+        } else {
+            self.unkept_checks.insert(object.copy_id(), now_secs());
         }
     }
 
@@ -457,9 +469,9 @@ mod tests {
     #[tokio::test]
     async fn a_command_drops_a_few_objects_that_fail_a_second_read() {
         let (scrubber, _folder) = with_unreadable(MAX_BAD_SECTORS + 1).await;
-        let outcome = scrubber.verify_stem(STEM, None).await;
+        let outcome = scrubber.verify_stem(STEM, None, &[]).await;
         assert!(matches!(outcome, Err(CacheError::Io { .. })), "{outcome:?}");
         assert_eq!(objects_left(&scrubber), 1);
-        assert_eq!(scrubber.verify_stem(STEM, None).await.expect("a report").damaged, 1);
+        assert_eq!(scrubber.verify_stem(STEM, None, &[]).await.expect("a report").damaged, 1);
     }
 }

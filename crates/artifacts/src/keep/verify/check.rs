@@ -9,6 +9,7 @@ use super::digests::{self, PartReader, ReadProgress};
 use crate::cluster::{
     CallError, LastCheck, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall, StemReplicaReport,
 };
+use crate::error::KeepError;
 use crate::keep::members::split_into_batches;
 use crate::keep::replicas::{ReplicaListing, ReplicaSources, is_complete};
 use crate::keep::service::Keeps;
@@ -54,18 +55,8 @@ impl StemCheck {
 impl Keeps {
     /// Asks each reachable member to read its objects under the key prefix `stem` from disk, and to drop objects with bad checksums.
     pub(crate) async fn read_back(&self, stem: &str, progress: &ReadProgress<'_>) -> StemCheck {
-        let members = self.reachable_members();
-        let outcomes =
-            join_all(members.iter().map(|member| self.read_back_at(*member, stem, progress))).await;
         let mut check = StemCheck::default();
-        for (member, outcome) in members.into_iter().zip(outcomes) {
-            match outcome {
-                Ok(damaged_count) => {
-                    check.damaged_members.extend((damaged_count > 0).then_some(member));
-                }
-                Err(error) => drop(check.failures.insert(member, error)),
-            }
-        }
+        self.read_back_among(&self.reachable_members(), stem, &[], progress, &mut check).await;
         check
     }
 
@@ -77,9 +68,34 @@ impl Keeps {
         len: u64,
         progress: &ReadProgress<'_>,
     ) -> StemCheck {
-        let mut check = self.read_back(stem, &|bytes| progress(bytes / 2)).await;
-        let census = self.list_replicas(stem).await;
-        let versions = census.versions();
+        let mut check = StemCheck::default();
+        let local_id = self.local_id();
+        let mut others = self.reachable_members();
+        others.retain(|member| *member != local_id);
+        self.read_back_among(&others, stem, &[], &|bytes| progress(bytes / 2), &mut check).await;
+
+        // Hashing reads this node's disks too, so their check follows it and reads only the rest, which includes any damage.
+        let progress =
+            &|bytes| progress(if others.is_empty() { bytes } else { len.midpoint(bytes) });
+        let reader = PartReader { keeps: self, progress };
+        let mut census = self.list_replicas(stem).await;
+        let mut reads = Vec::new();
+        let mut sound_copies = Vec::new();
+        for sources in self.local_first(&census) {
+            let read = digests::read_once(&reader, &sources).await;
+            if let Some(read) = &read {
+                sound_copies.extend(&read.local_copies);
+            }
+            reads.push(read);
+        }
+        sound_copies.sort_unstable();
+        self.read_back_among(&[local_id], stem, &sound_copies, progress, &mut check).await;
+        if check.damaged_members.contains(&local_id) || check.failures.contains_key(&local_id) {
+            census = self.list_replicas(stem).await;
+            reads.clear();
+        }
+
+        let versions = self.local_first(&census);
         check.has_gaps = versions.is_empty() || !versions.iter().all(is_complete);
         check.lacks_replicas = self
             .replicator
@@ -87,14 +103,10 @@ impl Keeps {
             .is_some_and(|replicator| census.lacks_replicas(stem, &replicator.placement()));
         let lacks_member =
             self.cluster().is_some_and(|cluster| cluster.members().len() > census.0.len());
-        for mut sources in versions {
-            sources.sort_by_key(|(member, _)| *member != self.local_id());
-            let reader = PartReader {
-                keeps: self,
-                lacks_member,
-                progress: &|bytes| progress(len.midpoint(bytes)),
-            };
-            let findings = digests::compare(&reader, &sources).await;
+        let mut reads = reads.into_iter();
+        for sources in versions {
+            let findings =
+                digests::compare(&reader, &sources, reads.next().flatten(), lacks_member).await;
             self.drop_corrupt_parts(&sources, &findings.corrupt_parts).await;
             check.has_digest_mismatch |= findings.is_inconclusive;
             check.damaged_members.extend(findings.corrupt_parts.keys());
@@ -147,22 +159,59 @@ impl Keeps {
         })
     }
 
+    /// Returns the sources of each version in `census`, beginning with this node.
+    fn local_first<'a>(&self, census: &'a ReplicaListing) -> Vec<ReplicaSources<'a>> {
+        let mut versions = census.versions();
+        for sources in &mut versions {
+            sources.sort_by_key(|(member, _)| *member != self.local_id());
+        }
+        versions
+    }
+
+    /// Adds to `check` what `members` find on their disks. `sound_copies` has the sorted IDs of the copies that this node has just read.
+    async fn read_back_among(
+        &self,
+        members: &[u64],
+        stem: &str,
+        sound_copies: &[u64],
+        progress: &ReadProgress<'_>,
+        check: &mut StemCheck,
+    ) {
+        let outcomes = join_all(
+            members.iter().map(|member| self.read_back_at(*member, stem, sound_copies, progress)),
+        )
+        .await;
+        for (&member, outcome) in members.iter().zip(outcomes) {
+            match outcome {
+                Ok(damaged_count) => {
+                    check.damaged_members.extend((damaged_count > 0).then_some(member));
+                }
+                Err(error) => drop(check.failures.insert(member, error)),
+            }
+        }
+    }
+
     /// Asks `member` to verify its objects under the key prefix `stem` on disk. Returns the number of damaged objects.
     async fn read_back_at(
         &self,
         member: u64,
         stem: &str,
+        sound_copies: &[u64],
         progress: &ReadProgress<'_>,
     ) -> Result<u64, CallError> {
         let mut cursor = None;
         let mut bytes = 0;
         let mut damaged_count = 0;
         loop {
-            let call = MemberCall::ReadBack { stem: stem.to_owned(), from: cursor };
-            let MemberAnswer::ReadBack(report) =
-                self.call(member, call, MEMBER_CALL_TIMEOUT).await?
-            else {
-                return Err("it has answered another call".into());
+            let report = if member != self.local_id() || sound_copies.is_empty() {
+                let call = MemberCall::ReadBack { stem: stem.to_owned(), from: cursor };
+                match self.call(member, call, MEMBER_CALL_TIMEOUT).await? {
+                    MemberAnswer::ReadBack(report) => report,
+                    _ => return Err("it has answered another call".into()),
+                }
+            } else {
+                let report = self.scrubber.verify_stem(stem, cursor, sound_copies).await;
+                report.map_err(|error| CallError(KeepError::from(error).to_string()))?
             };
             bytes += report.bytes;
             damaged_count += report.damaged;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use straightway_mirrors::Hasher;
+use straightway_mirrors::{Digest, Hasher};
 use straightway_proxy::keep::{Replica, ReplicaSource as _};
 
 use crate::cluster::{CallError, Fingerprint, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall};
@@ -24,8 +24,6 @@ pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 pub(super) struct PartReader<'a> {
     pub(super) keeps: &'a Keeps,
     pub(super) progress: &'a ReadProgress<'a>,
-    /// Whether some member has not reported its replicas. If so, copies may exist that this check cannot see.
-    pub(super) lacks_member: bool,
 }
 
 /// The result of checking a body's replicas against the expected digest: the indices of the corrupt slices by member ID, and the IDs of the
@@ -39,27 +37,44 @@ pub(super) struct DigestFindings {
 }
 
 /// The result of reading and hashing a whole body once.
-#[derive(PartialEq)]
-struct HashedBody {
-    /// For each slice, the ID of the member that sent it, and the slice's fingerprint.
+pub(super) struct HashedBody {
+    /// For each slice, the ID of the member that sent it, and the slice's fingerprint. Empty if no slice has a second copy to compare.
     parts: Vec<(u64, Fingerprint)>,
+    digest: Digest,
     matches_digest: bool,
+    /// The IDs of the copies that were read from this node's disks, and have their checksums.
+    pub(super) local_copies: Vec<u64>,
+}
+
+/// Hashes a body once, and drops nothing. Returns `None` if it is incomplete, has no expected digest, or cannot be read.
+pub(super) async fn read_once(
+    reader: &PartReader<'_>,
+    sources: &ReplicaSources<'_>,
+) -> Option<HashedBody> {
+    reader.read_body(sources, hasher_for(sources)?).await.ok()
 }
 
 /// Verifies the replicas of a body against the expected digest. After a mismatch, rereads the body preferring the next member in `sources`,
 /// until one read matches. Skips a body that is incomplete or has no expected digest.
+///
+/// `earlier_read` is from [`read_once`] with the same sources. `lacks_member` says that some member has not reported its replicas, so that
+/// copies may exist that this check cannot see.
 pub(super) async fn compare(
     reader: &PartReader<'_>,
     sources: &ReplicaSources<'_>,
+    mut earlier_read: Option<HashedBody>,
+    lacks_member: bool,
 ) -> DigestFindings {
     let mut findings = DigestFindings::default();
-    let Some(hasher) = sources[0].1.hasher().filter(|_| is_complete(sources)) else {
-        return findings;
-    };
+    let Some(hasher) = hasher_for(sources) else { return findings };
     let mut ordered_sources = sources.clone();
     let mut mismatched_reads = Vec::new();
     for _ in sources {
-        match reader.read_body(&ordered_sources, hasher.clone()).await {
+        let outcome = match earlier_read.take() {
+            Some(reading) => Ok(reading),
+            None => reader.read_body(&ordered_sources, hasher.clone()).await,
+        };
+        match outcome {
             Ok(reading) if reading.matches_digest => {
                 return reader.compare_parts(sources, &reading).await;
             }
@@ -71,16 +86,16 @@ pub(super) async fn compare(
     let Some(first_read) = mismatched_reads.first() else { return findings };
     // No read matched the digest. If a slice has differing copies, or may have one on a member that did not report, an untried combination
     // of copies could still match.
-    let has_untried_copies = first_read.parts.len() > 1
-        && (reader.lacks_member
-            || mismatched_reads
-                .iter()
-                .any(|other| !other.fingerprints().eq(first_read.fingerprints())));
+    let has_untried_copies = sources[0].1.parts().end > 1
+        && (lacks_member || mismatched_reads.iter().any(|other| other.digest != first_read.digest));
     // Confirm the mismatch with a second read before reporting the replicas as corrupt. They may be the only copies, so a transient read
     // fault must not get them deleted.
     if has_untried_copies
         || !findings.unreadable_members.is_empty()
-        || reader.read_body(sources, hasher).await.as_ref() != Ok(first_read)
+        || !reader
+            .read_body(sources, hasher)
+            .await
+            .is_ok_and(|other| other.digest == first_read.digest)
     {
         return DigestFindings { is_inconclusive: true, ..findings };
     }
@@ -92,10 +107,8 @@ pub(super) async fn compare(
     findings
 }
 
-impl HashedBody {
-    fn fingerprints(&self) -> impl Iterator<Item = &Fingerprint> {
-        self.parts.iter().map(|(_, fingerprint)| fingerprint)
-    }
+fn hasher_for(sources: &ReplicaSources<'_>) -> Option<Hasher> {
+    sources[0].1.hasher().filter(|_| is_complete(sources))
 }
 
 impl PartReader<'_> {
@@ -107,29 +120,44 @@ impl PartReader<'_> {
         hasher: Hasher,
     ) -> Result<HashedBody, u64> {
         let (first_member, first_replica) = sources[0];
-        let mut hasher = PartHasher { body_hasher: Some(hasher) };
-        let mut parts = Vec::new();
+        let holders = |part| sources.iter().filter(move |(_, replica)| replica.has(part));
+        let has_second_copies = first_replica.parts().any(|part| holders(part).count() > 1);
+        let mut hasher = PartHasher::new(Some(hasher), has_second_copies);
+        let mut senders = Vec::new();
+        let mut local_copies = Vec::new();
         let mut read_bytes = 0;
         for part in first_replica.parts() {
-            let &(member, replica) =
-                sources.iter().find(|(_, replica)| replica.has(part)).ok_or(first_member)?;
-            let stream =
-                match self.keeps.replicator.as_ref().filter(|_| member != self.keeps.local_id()) {
-                    Some(replicator) => replicator.pull(member, replica.object(part)).await,
-                    None => self.keeps.storage().open_to_verify(&replica.object(part)).await,
-                };
-            let bytes = stream.ok_or(member)?.1.map(|chunk| {
+            let &(member, replica) = holders(part).next().ok_or(first_member)?;
+            let object = replica.object(part);
+            let replicator =
+                self.keeps.replicator.as_ref().filter(|_| member != self.keeps.local_id());
+            let bytes = if let Some(replicator) = replicator {
+                replicator.pull(member, object).await.ok_or(member)?.1
+            } else {
+                let (copy_id, bytes) =
+                    self.keeps.storage().open_to_verify(object).await.ok_or(member)?;
+                // A failed read of an empty body looks like a complete one.
+                local_copies.extend((replica.len > 0).then_some(copy_id));
+                bytes
+            };
+            let bytes = bytes.map(|chunk| {
                 read_bytes += chunk.len() as u64;
                 (self.progress)(read_bytes);
                 chunk
             });
-            let fingerprint = hasher.hash_part(bytes.boxed()).await.map_err(|_| member)?;
-            if fingerprint.len != replica.part_len(part) {
+            if hasher.add_part(bytes.boxed()).await.map_err(|_| member)? != replica.part_len(part) {
                 return Err(member);
             }
-            parts.push((member, fingerprint));
+            senders.push(member);
         }
-        Ok(HashedBody { parts, matches_digest: hasher.body_hasher.ok_or(first_member)?.matches() })
+        let hashes = hasher.finish().await.map_err(|_| first_member)?;
+        let body = hashes.body.ok_or(first_member)?;
+        Ok(HashedBody {
+            parts: senders.into_iter().zip(hashes.fingerprints).collect(),
+            digest: body.actual(),
+            matches_digest: body.matches(),
+            local_copies,
+        })
     }
 
     async fn compare_parts(
