@@ -12,7 +12,7 @@ use http::HeaderValue;
 const MAX_CHECKSUMS_PER_HEADER: usize = 4096;
 
 /// The running CRC-32C of a slice.
-pub(crate) struct SliceChecksum(Box<Digest>);
+pub struct SliceChecksum(Box<Digest>);
 
 /// The checksums of a range of a body whose digest has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,17 +34,24 @@ pub(crate) struct ChecksumVerifier {
     group_sum: u32,
 }
 
+impl Default for SliceChecksum {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl SliceChecksum {
     pub(crate) fn new() -> Self {
         Self(Box::new(Digest::new(CrcAlgorithm::Crc32Iscsi)))
     }
 
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
+    /// Adds the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
     /// Returns the checksum and resets the state.
-    pub(crate) fn take(&mut self) -> u32 {
+    pub fn take(&mut self) -> u32 {
         u32::try_from(self.0.finalize_reset()).unwrap_or(u32::MAX)
     }
 }

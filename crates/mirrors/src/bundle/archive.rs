@@ -198,7 +198,7 @@ impl EntryName {
     }
 
     /// Returns the size that a file of `len` bytes occupies in the archive, including tar headers and padding.
-    pub(super) fn archived_len(&self, len: u64) -> u64 {
+    pub fn archived_len(&self, len: u64) -> u64 {
         self.header(len).len() as u64 + len.next_multiple_of(BLOCK_BYTES as u64)
     }
 }

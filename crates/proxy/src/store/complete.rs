@@ -12,12 +12,12 @@ use super::attributes::SliceLayout;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
-use super::verified::{ChecksumScope, rebuild_head};
+use super::verified::{ChecksumScope, is_slice_verified, rebuild_head};
 use crate::checksums::SliceChecksum;
 use crate::clock::now_ms;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::VERIFIED_HEADER;
+use crate::request::mirrored::{IMPORTED_HEADER, VERIFIED_HEADER};
 
 /// The disk timeout for imports and exports. It is long because no client is waiting and there is no origin to fall back to.
 pub(super) const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
@@ -214,16 +214,42 @@ impl ResponseStore {
         true
     }
 
+    /// Whether all of the body is stored locally and has matched its digest.
+    pub(crate) async fn is_verified(&self, entry: &StoredResponse) -> bool {
+        let Some(body) = entry.sliced_body() else {
+            let headers = entry.head.headers();
+            return headers.contains_key(VERIFIED_HEADER) || headers.contains_key(IMPORTED_HEADER);
+        };
+        for index in 0..body.slice_count() {
+            tokio::task::coop::consume_budget().await;
+            let slice = self.open_slice(&body, index).await;
+            if !slice.is_some_and(|slice| is_slice_verified(&body, &slice)) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Streams the body of `entry`. The stream ends early if a slice is missing or unreadable.
     pub(crate) fn stream_body(
         &self,
         entry: StoredResponse,
+    ) -> impl Stream<Item = Bytes> + Send + use<> {
+        self.stream_slices(entry, false)
+    }
+
+    /// Like [`Self::stream_body`]. With `needs_verified`, the stream also ends at a slice that is not verified.
+    pub(crate) fn stream_slices(
+        &self,
+        entry: StoredResponse,
+        needs_verified: bool,
     ) -> impl Stream<Item = Bytes> + Send + use<> {
         let sliced_body = entry.sliced_body();
         let open_object = sliced_body.is_none().then_some(entry.object);
         let reader = StoredBodyReader {
             store: self.clone(),
             sliced_body,
+            needs_verified,
             next_slice: 0,
             open_object,
             offset: 0,
@@ -239,6 +265,7 @@ impl ResponseStore {
 struct StoredBodyReader {
     store: ResponseStore,
     sliced_body: Option<SlicedBody>,
+    needs_verified: bool,
     next_slice: u64,
     open_object: Option<Object>,
     /// The read offset in the open object.
@@ -254,7 +281,9 @@ impl StoredBodyReader {
             let body =
                 self.sliced_body.as_ref().filter(|body| self.next_slice < body.slice_count());
             let Some(body) = body else { return Ok(None) };
-            self.open_object = self.store.try_open_slice(body, self.next_slice).await?;
+            let slice = self.store.try_open_slice(body, self.next_slice).await?;
+            self.open_object =
+                slice.filter(|slice| !self.needs_verified || is_slice_verified(body, slice));
             self.next_slice += 1;
             self.offset = 0;
             self.read_ahead_end = 0;
@@ -263,8 +292,15 @@ impl StoredBodyReader {
         let range = self.offset..object.len().min(self.offset + READ_BYTES);
         self.read_ahead_end =
             object.read_ahead(&(self.offset..object.len()), self.read_ahead_end, true);
-        self.offset = range.end;
-        let read = || object.read(range, Reason::SmallRead);
-        self.store.disk_watch().limit(SLOW_DISK_TIMEOUT, read).await.map(Some)
+        let read = || async move {
+            if object.uses_frame_cache() {
+                object.next_bytes(range).await
+            } else {
+                object.read(range, Reason::SmallRead).await
+            }
+        };
+        let bytes = self.store.disk_watch().limit(SLOW_DISK_TIMEOUT, read).await?;
+        self.offset += bytes.len() as u64;
+        Ok(Some(bytes))
     }
 }

@@ -17,9 +17,9 @@ use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::BundleError;
 use tokio::sync::mpsc;
 
-use super::call::{FoundBody, HolderCall};
+use super::call::{ExpectedFile, FoundBody, HolderCall};
 use super::error::{TransferError, TransferStream};
-use super::local::run;
+use super::local::{read_verified, run};
 use super::placement::{Holder, ImportPlacement};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -130,6 +130,16 @@ impl HolderClient {
             }
             result
         })
+    }
+
+    /// Opens `file` if this node can vouch for its digest, so that the caller has to check only the stream's length.
+    #[inline(never)]
+    pub fn read_verified<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        file: &'a ExpectedFile,
+    ) -> BoxFuture<'a, Option<FoundBody>> {
+        Box::pin(read_verified(&self.mirrors, request, file))
     }
 
     /// Whether any member passes `check`. Asks `holder` first, and then all members, because the assignment may have changed since the

@@ -88,9 +88,6 @@ pub(super) async fn run(
         }
     };
     let Some(entry) = found_entry else { return Ok(None) };
-    let until_error = |bytes: Delivery| {
-        bytes.scan((), |(), next| future::ready(next.ok_or_log("a file cannot be read").map(Ok)))
-    };
     if request.is_document_step() && coding::is_gzip(entry.head.headers()) {
         let text = || {
             let gzip = Delivery::from_stream(store.stream_body(entry.clone()).map(Ok), None);
@@ -98,16 +95,51 @@ pub(super) async fn run(
         };
         // Decode twice, because the caller needs the length first and a page may not fit into memory.
         let len = text().try_fold(0, |len, chunk| future::ok(len + chunk.len() as u64)).await;
-        return Ok(len
-            .ok_or_log("a page cannot be read")
-            .map(|len| (len, until_error(text()).boxed())));
+        return Ok(len.ok_or_log("a page cannot be read").map(|len| (len, until_error(text()))));
     }
-    let Some((request, body)) = prepare_striped_read(mirrors, request, &entry) else {
-        return Ok(Some((entry.len(), store.stream_body(entry).map(Ok).boxed())));
-    };
-    let pending_delivery =
-        mirrors.cache.read_stripes(&request, (&body.head, body.stripe_layout()), 0..body.len);
-    Ok(pending_delivery.await.map(|bytes| (body.len, until_error(bytes).boxed())))
+    Ok(match prepare_striped_read(mirrors, request, &entry) {
+        Some((request, body)) => read_striped(mirrors, &request, &body).await,
+        None => Some((entry.len(), store.stream_body(entry).map(Ok).boxed())),
+    })
+}
+
+/// Opens `file` if this node can vouch for its digest. The stream then reaches its full length only with the right bytes.
+pub(super) async fn read_verified(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    file: &ExpectedFile,
+) -> Option<FoundBody> {
+    let store = mirrors.store.uncounted();
+    let url = &request.mirror_request.as_ref()?.located.target.key;
+    let seen_key = file.seen_at.as_deref().filter(|key| key.starts_with(&format!("{url}#")));
+    let key = seen_key.unwrap_or(request.key());
+    let entry = store.reopen(key).await.ok_or_log("a file cannot be opened")??;
+    let hasher = request.hasher(entry.head.headers(), Some(entry.len()))?;
+    if !hasher.is_mandatory() || !matches_expected_file(&entry, Some(file)) {
+        return None;
+    }
+    if let Some((request, body)) = prepare_striped_read(mirrors, request, &entry) {
+        // This reader compares each slice with a verified checksum, or else hashes the body.
+        return read_striped(mirrors, &request, &body).await;
+    }
+    let is_verified = store.is_verified(&entry).await;
+    is_verified.then(|| (entry.len(), store.stream_slices(entry, true).map(Ok).boxed()))
+}
+
+async fn read_striped(
+    mirrors: &MirrorService,
+    request: &Arc<ProxyRequest>,
+    body: &SlicedBody,
+) -> Option<FoundBody> {
+    let reading =
+        mirrors.cache.read_stripes(request, (&body.head, body.stripe_layout()), 0..body.len);
+    Some((body.len, until_error(reading.await?)))
+}
+
+fn until_error(bytes: Delivery) -> TransferStream<'static> {
+    bytes
+        .scan((), |(), next| future::ready(next.ok_or_log("a file cannot be read").map(Ok)))
+        .boxed()
 }
 
 /// Whether the whole body is stored: on this member or, for a striped body, across the cluster.

@@ -21,3 +21,5 @@ pub use holder::{BUNDLE_CALL_HEADER, HolderClient, collect};
 pub use placement::{Holder, ImportPlacement};
 pub use site::{BundleOperator, EntrySelector, TransferMirror, file_headers};
 pub use striped::FileShare;
+
+pub use crate::checksums::SliceChecksum;

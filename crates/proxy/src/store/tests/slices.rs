@@ -289,3 +289,18 @@ async fn a_failed_lookup_does_not_make_slices_orphans() {
     assert!(member.store.reopen(&body.head_key).await.is_err(), "the key is too long");
     assert!(!member.store.is_orphan(&body).await);
 }
+
+#[tokio::test]
+async fn a_body_is_verified_only_if_each_slice_is() {
+    let member = Member::new().await;
+    let store = &member.store;
+    let entry = async || store.reopen(member.request.key()).await.unwrap().unwrap();
+    member.store_head(SliceLayout { is_striped: false, ..slices(1) }).await;
+    member.send(1, 0..SLICES).await;
+    member.import(2, 0..3).await.unwrap();
+    assert!(!store.is_verified(&entry().await).await);
+    let chunks: Vec<_> = store.stream_slices(entry().await, true).collect().await;
+    assert_eq!(chunks.concat().len(), 3 * SLICE_BYTES);
+    member.import(3, 3..SLICES).await.unwrap();
+    assert!(store.is_verified(&entry().await).await);
+}
