@@ -36,6 +36,7 @@ mod storage;
 mod suggestion;
 mod sys;
 mod top;
+mod transfer_threads;
 mod validators;
 mod warm;
 

@@ -1,8 +1,9 @@
 //! [`ArtifactReader`]: builds the records (file lists and metadata) of stored artifacts, for the ledger or for a bundle.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use straightway_mirrors::bundle::{
     AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutPart, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
@@ -12,12 +13,14 @@ use straightway_mirrors::record::{
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
-    BodyHasher, BundleOperator, EntrySelector, ExpectedFile, FoundBody, HolderCall, HolderClient,
-    TransferError, TransferMirror, collect,
+    BundleOperator, EntrySelector, FoundBody, HolderCall, HolderClient, TransferError,
+    TransferMirror, collect,
 };
 use tokio::task::spawn_blocking;
 
+use super::pieces::PieceWriter;
 use super::readers::note_stored;
+use super::source_file::{FileReading, SourceFile};
 use crate::inventory::{Artifact, ArtifactFile, MissingReason};
 use crate::keep::Keeps;
 
@@ -25,28 +28,22 @@ use crate::keep::Keeps;
 const MAX_PAGE_BYTES: u64 = 96 << 20;
 /// Maximum number of stored variants that are read for one metadata page.
 const MAX_PAGES: usize = 8;
+/// Maximum number of files that are read at once.
+pub(super) const MAX_OPEN_FILES: usize = 8;
 
 /// Reads stored files and metadata documents, regardless of whose credentials fetched them.
 pub(crate) struct ArtifactReader {
     proxy: Arc<Proxy>,
     operator: BundleOperator,
     holders: HolderClient,
-    /// The mirror and stored file from which to read each blob of the bundle, keyed by the blob's hex digest.
+    /// The stored file from which to read each blob of the bundle, keyed by the blob's hex digest.
     pub(super) blobs: BlobSources,
+    /// Whether verified files are hashed too.
+    pub(super) hashes_all: bool,
+    pub(super) hashed_bytes: AtomicU64,
 }
 
-pub(super) type BlobSources = BTreeMap<String, (Arc<TransferMirror>, SourceFile)>;
-
-/// Identifies a stored file to read from a mirror's cache.
-pub(super) struct SourceFile {
-    /// The path, relative to the mirror's path.
-    pub(super) path: String,
-    len: Option<u64>,
-    /// The body's digest according to the origin.
-    digest: Option<Digest>,
-    /// The cache key under which the body was found when the stored artifacts were listed.
-    key: Option<String>,
-}
+pub(super) type BlobSources = BTreeMap<String, SourceFile>;
 
 impl ArtifactReader {
     pub(crate) fn new(proxy: &Arc<Proxy>, operator: &BundleOperator) -> Self {
@@ -55,6 +52,8 @@ impl ArtifactReader {
             operator: operator.clone(),
             holders: proxy.holders(),
             blobs: BTreeMap::new(),
+            hashes_all: false,
+            hashed_bytes: AtomicU64::new(0),
         }
     }
 
@@ -125,9 +124,9 @@ impl ArtifactReader {
         max_bytes: u64,
     ) -> Result<Vec<u8>, TransferError> {
         let (site, _) = self.begin_record(artifact)?;
-        let source = SourceFile::from_file(file);
-        let body = self.open(&site, &source).await?;
-        collect(Some(body), max_bytes).await.ok_or_else(|| unreadable_error(&source))
+        let source = SourceFile::from_file(&site, file);
+        let body = source.open(&self.holders).await?;
+        collect(Some(body), max_bytes).await.ok_or_else(|| source.unreadable_error())
     }
 
     /// Finds the mirror of a stored version, and creates the version's record with an empty file list.
@@ -169,19 +168,18 @@ impl ArtifactReader {
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let rules = record.kind.rules();
         let is_package = record.kind.shape() == ArtifactShape::Package;
-        let mut files = Vec::new();
         // A package's record lists only stored files. A model's record also lists missing files.
-        for file in artifact.files.iter().filter(|file| file.missing.is_none() || !is_package) {
+        let listed: Vec<_> =
+            artifact.files.iter().filter(|file| file.missing.is_none() || !is_package).collect();
+        let describing = stream::iter(0..listed.len()).map(|index| {
+            let file = listed[index];
             let algorithm = rules.algorithm(file.digest.as_ref().map(Digest::algorithm));
-            let origin_digest =
-                file.digest.clone().filter(|digest| digest.algorithm() == algorithm);
-            let recorded_file = match file.len.zip(origin_digest) {
-                Some((len, digest)) if file.missing.is_some() || !include_blobs => RecordedFile {
-                    is_omitted: file.missing == Some(MissingReason::NotChosen),
-                    ..RecordedFile::new(file.name.clone(), len, digest)
-                },
-                _ => self.add_file(site, file, algorithm).await?,
-            };
+            self.describe_file(site, file, algorithm, include_blobs)
+        });
+        let described: Vec<_> = describing.buffered(MAX_OPEN_FILES).try_collect().await?;
+        let mut files = Vec::new();
+        for (file, (recorded_file, source)) in listed.into_iter().zip(described) {
+            self.blobs.extend(recorded_file.blob.clone().zip(source));
             files.push((file.path.clone(), recorded_file));
         }
         let pages = self.read_pages(site, artifact).await?;
@@ -270,38 +268,38 @@ impl ArtifactReader {
         }
     }
 
-    async fn add_file(
-        &mut self,
+    /// Returns the record of a file with its digest by `algorithm`, and the source of its blob if it has one.
+    async fn describe_file(
+        &self,
         site: &Arc<TransferMirror>,
         file: &ArtifactFile,
         algorithm: Algorithm,
-    ) -> Result<RecordedFile, TransferError> {
-        let source = SourceFile::from_file(file);
-        let origin_algorithm = file.digest.as_ref().map(Digest::algorithm);
-        let (len, mut body) = self.open(site, &source).await?;
-        let known_sha256 = source.digest.clone().filter(|_| {
-            origin_algorithm == Some(Algorithm::Sha256) && origin_algorithm == Some(algorithm)
-        });
-        let (sha256, digest) = if let Some(known_sha256) = known_sha256 {
-            (known_sha256.clone(), known_sha256)
-        } else {
-            let digests = [Algorithm::Sha256, algorithm].into_iter().map(Digest::zero);
-            let mut hasher = BodyHasher::new(&digests.collect::<Vec<_>>(), len);
-            while let Some(bytes) = body.try_next().await? {
-                hasher.update(bytes).await?;
-            }
-            let hashers = hasher.finish().await.unwrap_or_default();
-            let [sha256, file_hasher] = &hashers[..] else { return Err(unreadable_error(&source)) };
-            if origin_algorithm == Some(algorithm) && source.digest != Some(file_hasher.actual()) {
-                return Err(unreadable_error(&source));
-            }
-            (sha256.actual(), file_hasher.actual())
+        include_blob: bool,
+    ) -> Result<(RecordedFile, Option<SourceFile>), TransferError> {
+        let record = |len, digest| RecordedFile::new(file.name.clone(), len, digest);
+        let origin_digest = file.digest.clone().filter(|digest| digest.algorithm() == algorithm);
+        if (file.missing.is_some() || !include_blob)
+            && let Some((len, digest)) = file.len.zip(origin_digest.clone())
+        {
+            let is_omitted = file.missing == Some(MissingReason::NotChosen);
+            return Ok((RecordedFile { is_omitted, ..record(len, digest) }, None));
+        }
+        let mut source = SourceFile::from_file(site, file);
+        let (len, digests) =
+            if let Some(sha256) = origin_digest.filter(|_| algorithm == Algorithm::Sha256) {
+                let (len, _) = Box::pin(source.open(&self.holders)).await?;
+                (len, vec![sha256])
+            } else {
+                let reading = self.read(&source, &[Algorithm::Sha256, algorithm], None).await?;
+                source.checksum = reading.checksum;
+                (reading.len, reading.digests)
+            };
+        let digest_by = |algorithm| {
+            let digest = digests.iter().find(|digest| digest.algorithm() == algorithm);
+            digest.cloned().ok_or_else(|| source.unreadable_error())
         };
-        self.blobs.insert(sha256.hex(), (site.clone(), source));
-        Ok(RecordedFile {
-            blob: Some(sha256.hex()),
-            ..RecordedFile::new(file.name.clone(), len, digest)
-        })
+        let blob = Some(digest_by(Algorithm::Sha256)?.hex());
+        Ok((RecordedFile { blob, ..record(len, digest_by(algorithm)?) }, Some(source)))
     }
 
     /// Adds a container image to the bundle `layout`. The manifests are copied byte for byte, so that the image's digest does not change.
@@ -324,19 +322,19 @@ impl ArtifactReader {
             if file.missing.is_some() {
                 left_out.absent.push(digest.to_string());
             } else {
-                self.open(site, &SourceFile::from_file(file)).await.map(drop)?;
-                self.blobs.insert(digest.hex(), (site.clone(), SourceFile::from_file(file)));
+                let source = SourceFile::from_file(site, file);
+                source.open(&self.holders).await.map(drop)?;
+                self.blobs.insert(digest.hex(), source);
             }
         }
         for document in &artifact.documents {
-            let digest = document.digest.clone();
-            let source = SourceFile { path: document.path.clone(), len: None, digest, key: None };
-            let body = self.open(site, &source).await?;
+            let source = SourceFile::new(site, &document.path, document.digest.clone());
+            let body = source.open(&self.holders).await?;
             let bytes = collect(Some(body), MAX_DOCUMENT_BYTES)
                 .await
-                .ok_or_else(|| unreadable_error(&source))?;
+                .ok_or_else(|| source.unreadable_error())?;
             let hex =
-                source.digest.as_ref().map_or_else(|| BundleBlob::of(&bytes).hex, Digest::hex);
+                document.digest.as_ref().map_or_else(|| BundleBlob::of(&bytes).hex, Digest::hex);
             let parts = ImageParts::read(&hex, &bytes)?;
             let other_platform_blobs =
                 parts.blobs.into_iter().filter(|blob| seen_blobs.insert(blob.hex.clone()));
@@ -364,39 +362,32 @@ impl ArtifactReader {
         Ok(())
     }
 
-    /// Opens the stored body of a file. Looks first for a blob, which is keyed by its digest, and then for a body that is keyed by its URL.
-    pub(super) async fn open(
+    /// Reads a blob into `output`, and fails unless it has the right bytes.
+    pub(super) async fn read_blob(
         &self,
-        site: &TransferMirror,
-        file: &SourceFile,
-    ) -> Result<FoundBody, TransferError> {
-        let blob_form =
-            file.digest.clone().filter(|digest| digest.algorithm() == Algorithm::Sha256);
-        let blob_form =
-            blob_form.map(|digest| EntrySelector::Bytes(digest, file.len.unwrap_or_default()));
-        for form in blob_form.into_iter().chain([EntrySelector::Any]) {
-            let wanted_file = ExpectedFile {
-                digest: file.digest.as_ref().map(ToString::to_string),
-                len: file.len,
-                seen_at: file.key.clone(),
-            };
-            let call = HolderCall::ReadAny { file: Some(wanted_file), skip: 0 };
-            if let Some(body) = self.holders.ask(&site.request(&file.path, &form)?, call).await? {
-                return Ok(body);
-            }
-        }
-        Err(unreadable_error(file))
+        blob: &BundleBlob,
+        output: Option<&mut PieceWriter>,
+    ) -> Result<FileReading, TransferError> {
+        let source = self.blobs.get(&blob.hex);
+        let source = source.ok_or_else(|| TransferError::Unreadable(blob.digest_text()))?;
+        let unchecked_digest = blob.digest().filter(|_| source.checksum.is_none());
+        let algorithm = unchecked_digest.as_ref().map(Digest::algorithm);
+        let reading = self.read(source, algorithm.as_slice(), output).await?;
+        let is_right = reading.len == blob.len
+            && unchecked_digest.is_none_or(|digest| reading.digests.contains(&digest));
+        if is_right { Ok(reading) } else { Err(source.unreadable_error()) }
     }
-}
 
-impl SourceFile {
-    fn from_file(file: &ArtifactFile) -> Self {
-        Self {
-            path: file.path.clone(),
-            len: file.len,
-            digest: file.digest.clone(),
-            key: file.body_key.clone(),
-        }
+    async fn read(
+        &self,
+        source: &SourceFile,
+        algorithms: &[Algorithm],
+        output: Option<&mut PieceWriter>,
+    ) -> Result<FileReading, TransferError> {
+        let reading =
+            Box::pin(source.read(&self.holders, algorithms, self.hashes_all, output)).await?;
+        self.hashed_bytes.fetch_add(reading.hashed_bytes, Ordering::Relaxed);
+        Ok(reading)
     }
 }
 
@@ -422,8 +413,4 @@ async fn read_page(
         tokio::task::yield_now().await;
     }
     excerpt.finish().filter(|page| unread_bytes == 0 && page.len() as u64 <= max_bytes)
-}
-
-pub(super) fn unreadable_error(file: &SourceFile) -> TransferError {
-    TransferError::Unreadable(file.path.clone())
 }

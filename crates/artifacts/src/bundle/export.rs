@@ -1,19 +1,26 @@
 //! Builds a bundle from stored artifacts, regardless of whose credentials fetched them.
 use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
+    BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
 };
 use straightway_mirrors::record::ArtifactRecord;
-use straightway_proxy::transfer::{BodyHasher, TransferError};
+use straightway_proxy::transfer::TransferError;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
-use super::describe::{ArtifactReader, BlobSources, unreadable_error};
+use super::describe::{ArtifactReader, BlobSources, MAX_OPEN_FILES};
+use super::pieces::{BundlePiece, PieceWriter};
 use crate::inventory::Artifact;
+
+/// A task writes consecutive entries until they have this many bytes.
+const TASK_BYTES: u64 = 1 << 20;
 
 /// A bundle that is ready to be written.
 pub struct BundleExport {
@@ -34,7 +41,12 @@ pub(crate) struct ExportBuilder {
 }
 
 impl ExportBuilder {
-    pub(crate) fn new(reader: ArtifactReader, earlier_files: BTreeSet<EarlierFile>) -> Self {
+    pub(crate) fn new(
+        mut reader: ArtifactReader,
+        earlier_files: BTreeSet<EarlierFile>,
+        hashes_all: bool,
+    ) -> Self {
+        reader.hashes_all = hashes_all;
         let earlier_blobs = earlier_files.iter().map(|file| file.blob.clone()).collect();
         Self {
             reader,
@@ -46,22 +58,30 @@ impl ExportBuilder {
         }
     }
 
-    /// Adds all or nothing of `artifact`. Hashes the files whose origin provides no SHA-256. With `verifies`, it reads the others too,
+    /// Adds all or nothing of `artifact`. Hashes the files whose origin provides no SHA-256. With `reads_all`, it reads the others too,
     /// because an artifact cannot be left out once the bundle is being written.
     pub(crate) async fn add(
         &mut self,
         artifact: &Artifact,
-        verifies: bool,
+        reads_all: bool,
     ) -> Result<(), TransferError> {
         self.reader.blobs.clear();
         let part = self.reader.build_part(artifact).await?;
         self.reader.blobs.retain(|hex, _| !self.sources.contains_key(hex));
-        for blob in &part.blobs {
-            if verifies
-                && self.reader.blobs.contains_key(&blob.hex)
+        let mut unread: Vec<_> = part.blobs.iter().filter(|_| reads_all).collect();
+        unread.retain(|blob| {
+            self.reader.blobs.get(&blob.hex).is_some_and(|source| source.checksum.is_none())
                 && !self.earlier_blobs.contains(&blob.hex)
-            {
-                read_blob(&self.reader, blob, None).await?;
+        });
+        let reads = stream::iter(0..unread.len()).map(|index| {
+            self.reader
+                .read_blob(unread[index], None)
+                .map_ok(move |reading| (index, reading.checksum))
+        });
+        let checked: Vec<_> = reads.buffer_unordered(MAX_OPEN_FILES).try_collect().await?;
+        for (index, checksum) in checked {
+            if let Some(source) = self.reader.blobs.get_mut(&unread[index].hex) {
+                source.checksum = checksum;
             }
         }
         if !artifact.pointers.is_empty() || !artifact.fallback_for.is_empty() {
@@ -114,49 +134,55 @@ impl BundleExport {
         &self.contents.artifacts
     }
 
-    /// Streams the bundle to `sender`. On an error the end-of-archive marker is not sent, so an import rejects the truncated bundle.
+    /// Sends each byte of the bundle once, from up to `max_tasks` entries at a time. With one task, the pieces are in order. The manifests
+    /// come first. The end-of-archive marker comes last and only after a success, so an import rejects any other result.
+    ///
+    /// Returns the number of bytes that the export has hashed.
     #[inline(never)]
-    pub fn write(
+    pub fn write_pieces(
         self,
-        sender: mpsc::Sender<Bytes>,
-    ) -> BoxFuture<'static, Result<(), TransferError>> {
+        max_tasks: usize,
+        sender: mpsc::Sender<BundlePiece>,
+    ) -> BoxFuture<'static, Result<u64, TransferError>> {
         Box::pin(async move {
-            let Self { contents, reader } = self;
-            send(&sender, contents.head().into()).await?;
-            for blob in &contents.blobs {
-                send(&sender, EntryName::Blob(blob.hex.clone()).header(blob.len).into()).await?;
-                read_blob(&reader, blob, Some(&sender)).await?;
-                send(&sender, Bytes::from_static(padding(blob.len))).await?;
+            let export = Arc::new(self);
+            let blobs = &export.contents.blobs;
+            let head = export.contents.head();
+            let mut offset = head.len() as u64;
+            sender.send((0, head.into())).await.map_err(|_| TransferError::Interrupted)?;
+            let mut tasks = JoinSet::new();
+            let mut next = 0;
+            loop {
+                while next < blobs.len() && tasks.len() < max_tasks.clamp(1, MAX_OPEN_FILES) {
+                    let first = next;
+                    let start = offset;
+                    while let Some(blob) = blobs.get(next).filter(|_| offset - start < TASK_BYTES) {
+                        offset += EntryName::Blob(blob.hex.clone()).archived_len(blob.len);
+                        next += 1;
+                    }
+                    tasks.spawn(
+                        export.clone().write_entries(first..next, PieceWriter::new(&sender, start)),
+                    );
+                }
+                let Some(result) = tasks.join_next().await else { break };
+                result.map_err(|_| TransferError::Interrupted)??;
             }
-            send(&sender, Bytes::from_static(END_OF_ARCHIVE)).await
+            let end = Bytes::from_static(END_OF_ARCHIVE);
+            sender.send((offset, end)).await.map_err(|_| TransferError::Interrupted)?;
+            Ok(export.reader.hashed_bytes.load(Ordering::Relaxed))
         })
     }
-}
 
-/// Reads and verifies a blob, and passes its bytes to `sender`.
-async fn read_blob(
-    reader: &ArtifactReader,
-    blob: &BundleBlob,
-    sender: Option<&mpsc::Sender<Bytes>>,
-) -> Result<(), TransferError> {
-    let source = reader.blobs.get(&blob.hex);
-    let (site, file) = source.ok_or_else(|| TransferError::Unreadable(blob.digest_text()))?;
-    let (_, mut body) = reader.open(site, file).await?;
-    let digests = Vec::from_iter(blob.digest());
-    let mut hasher = BodyHasher::new(&digests, blob.len);
-    while let Some(bytes) = body.try_next().await? {
-        hasher.update(bytes.clone()).await?;
-        if let Some(sender) = sender {
-            send(sender, bytes).await?;
+    async fn write_entries(
+        self: Arc<Self>,
+        indices: Range<usize>,
+        mut output: PieceWriter,
+    ) -> Result<(), TransferError> {
+        for blob in &self.contents.blobs[indices] {
+            output.write(EntryName::Blob(blob.hex.clone()).header(blob.len).into()).await?;
+            self.reader.read_blob(blob, Some(&mut output)).await?;
+            output.write(Bytes::from_static(padding(blob.len))).await?;
         }
-    }
-    hasher.verify(&file.path).await.map_err(|_| unreadable_error(file))
-}
-
-async fn send(sender: &mpsc::Sender<Bytes>, bytes: Bytes) -> Result<(), TransferError> {
-    if bytes.is_empty() {
-        Ok(())
-    } else {
-        sender.send(bytes).await.map_err(|_| TransferError::Interrupted)
+        output.flush().await
     }
 }

@@ -28,6 +28,7 @@ const KEEP_ADVICE: &str = "warm or import with --keep first, or export names wit
 /// The body of `POST /api/export`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub struct ExportRequest {
     /// The artifact names or name prefixes to export.
     #[serde(default)]
@@ -47,6 +48,10 @@ pub struct ExportRequest {
     /// reject the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_needed: bool,
+    /// Whether to hash verified files too, instead of relying on their checksums. Omitted from the JSON if false, because older nodes
+    /// reject the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
     /// The host name that clients use for the node. Needed to match routes that are restricted to a host.
     #[serde(default)]
     pub host: Option<String>,
@@ -113,7 +118,7 @@ impl Artifacts {
             let earlier_files =
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
             let artifacts = self.with_aliases(artifacts).await;
-            let mut builder = ExportBuilder::new(reader, earlier_files);
+            let mut builder = ExportBuilder::new(reader, earlier_files, request.verify);
             let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
             omitted_names.extend(failures.keys().cloned());
             let bundle = builder.finish().await?;

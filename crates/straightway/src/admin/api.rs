@@ -148,7 +148,7 @@ async fn route(
             bundles::import(node, request, &requester).boxed().await
         }
         "/api/export" if request.method() == Method::POST => {
-            bundles::export(node, request).boxed().await
+            super::export::answer(node, request).boxed().await
         }
         "/api/prune" if request.method() == Method::POST => {
             prune::answer(node, request, &requester).boxed().await

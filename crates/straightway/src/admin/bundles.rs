@@ -1,42 +1,31 @@
-//! Imports and exports bundles (tar files of artifacts). `/api/import` needs the entries in export order, and responds once all are stored.
-//! `/api/export` streams a bundle.
+//! Imports bundles (tar files of artifacts). `/api/import` needs the entries in export order, and responds once all are stored.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::{Body as _, Frame, Incoming};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use serde::Serialize;
 use straightway_artifacts::Requester;
 use straightway_artifacts::bundle::ImportReport;
-use straightway_artifacts::commands::{
-    ExportRequest, ImportPurpose, ImportRequest, PreparedExport,
-};
+use straightway_artifacts::commands::{ImportPurpose, ImportRequest};
 use straightway_artifacts::keep::messages::{KeepEnd, KeepSummary};
 use straightway_artifacts::warm::KeepDuration;
-use straightway_mirrors::bundle::{BundleError, ImportMode, MAX_VERSION_FILES};
-use straightway_mirrors::record::encoded_path;
+use straightway_mirrors::bundle::{BundleError, ImportMode};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::keeps::member_token;
-use super::messages::{AdminBody, json_response, read_json_up_to, text_response};
-use super::pulse::{ActivityCounter, with_keepalive};
+use super::messages::{AdminBody, json_response};
+use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
-use crate::artifacts::export_fields::{
-    EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
-    WARNING_HEADER,
-};
 use crate::artifacts::stock::OfflineSnapshot;
 use crate::auth::GuardedAction;
-use crate::boxed;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -51,17 +40,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
 static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 
-/// Maximum size in bytes of an export request. It is large because an incremental export may list every file that earlier bundles already
-/// contain.
-const MAX_REQUEST_BYTES: usize = 2048 * MAX_VERSION_FILES;
-/// Export requests that may be longer than this are read and prepared one at a time, to limit their memory.
-const MAX_SHORT_REQUEST_BYTES: u64 = 16 << 20;
-static LONG_REQUEST_LOCK: Semaphore = Semaphore::const_new(1);
 /// Maximum number of artifact versions listed in a message to the user.
-const MAX_LISTED_VERSIONS: usize = 50;
-/// Maximum number of warning headers in an export response. Clients accept at most 100 headers, and the response also needs one for each
-/// omitted artifact that it names.
-const MAX_WARNINGS: usize = 30;
+pub(super) const MAX_LISTED_VERSIONS: usize = 50;
 const NOT_KEPT_WARNING: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
 /// The response to an import.
@@ -74,65 +54,6 @@ struct ImportResponse {
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<KeepEnd>,
-}
-
-/// Handles `POST /api/export` by streaming a bundle. If a file is lost during the transfer, the body ends short of its `Content-Length`.
-pub(super) async fn export(
-    node: &Arc<NodeState>,
-    request: Request<Incoming>,
-) -> Result<Response<AdminBody>, Problem> {
-    let (head, body) = request.into_parts();
-    let (proxy, mut operator, permit) = admit(node, &head)?;
-    let _long_request_permit = match body.size_hint().upper() {
-        Some(..=MAX_SHORT_REQUEST_BYTES) => None,
-        _ => Some(with_keepalive(&head.extensions, LONG_REQUEST_LOCK.acquire()).await),
-    };
-    let export_request: ExportRequest =
-        read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
-    if let Some(host) = &export_request.host {
-        operator.host.clone_from(host);
-    }
-    let preparation = node.artifacts.export(proxy, &operator, export_request);
-    let PreparedExport { bundle, left_out, missing_members, mut warnings } =
-        Box::pin(with_keepalive(&head.extensions, preparation)).await?;
-    let artifacts = bundle.artifact_count();
-    let bytes = bundle.archive_len();
-    let (sender, mut receiver) = mpsc::channel(4);
-    boxed::spawn(async move {
-        let _permit = permit;
-        match bundle.write(sender).await {
-            Ok(()) => tracing::info!(artifacts, bytes, "export"),
-            Err(error) => tracing::warn!(%error, "an export has failed"),
-        }
-    });
-    let pulse = head.extensions.get::<Arc<ActivityCounter>>().cloned().unwrap_or_default();
-    let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(move |bytes| {
-        pulse.mark_active();
-        Ok(Frame::data(bytes))
-    });
-    let mut response = text_response(StatusCode::OK, "application/x-tar", Bytes::new());
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_LENGTH, bytes.into());
-    headers.insert(EXPORTED_COUNT_HEADER, artifacts.into());
-    headers.insert(LEFT_OUT_COUNT_HEADER, left_out.len().into());
-    for name in left_out
-        .iter()
-        .take(MAX_LISTED_VERSIONS)
-        .filter_map(|name| encoded_path(name).try_into().ok())
-    {
-        headers.append(LEFT_OUT_NAME_HEADER, name);
-    }
-    if warnings.len() > MAX_WARNINGS {
-        let omitted_warnings = warnings.split_off(MAX_WARNINGS).len();
-        warnings.push(format!(
-            "and {omitted_warnings} more; export fewer artifacts at a time to see them"
-        ));
-    }
-    for text in warnings.iter().filter_map(|text| encoded_path(text).try_into().ok()) {
-        headers.append(WARNING_HEADER, text);
-    }
-    headers.insert(MISSING_MEMBERS_HEADER, missing_members.len().into());
-    Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
 /// Handles `POST /api/import`.
@@ -323,7 +244,7 @@ fn format_versions(versions: &BTreeSet<String>) -> Option<String> {
 
 /// Checks that an import or export may start, and acquires a concurrency permit. Both require admin rights, because an import publishes
 /// content to all readers of a mirror, and an export reveals content cached for any user.
-fn admit<'a>(
+pub(super) fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {

@@ -15,6 +15,7 @@ mod data_folder;
 mod du;
 mod events;
 pub(crate) mod explain;
+mod export;
 mod health;
 mod history;
 mod keeps;
@@ -48,10 +49,11 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::{JoinHandle, JoinSet};
 
 use self::api::ListenerScope;
+use self::export::ConnectionMover;
 use self::history::StatsHistory;
 use self::limits::{ACCEPT_RETRY_DELAY, BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS};
 use self::pulse::{ActivityCounter, wait_until_idle};
@@ -128,9 +130,22 @@ async fn accept(
         };
         match accepted {
             Ok((stream, permit)) => {
-                let connection = serve(node.clone(), history.clone(), stream, scope, stop.clone());
+                let (mover, mut moves) = mpsc::channel(1);
+                let mut connection = Box::pin(serve(
+                    node.clone(),
+                    history.clone(),
+                    stream,
+                    scope,
+                    stop.clone(),
+                    mover,
+                ));
                 boxed::spawn(async move {
-                    connection.await;
+                    let mut moved = JoinSet::new();
+                    tokio::select! {
+                        () = &mut connection => {}
+                        Some(threads) = moves.recv() => drop(moved.spawn_on(connection, &threads)),
+                    }
+                    moved.join_next().await;
                     drop(permit);
                 });
             }
@@ -151,6 +166,7 @@ async fn serve(
     stream: TcpStream,
     scope: ListenerScope,
     mut stop: watch::Receiver<bool>,
+    mover: ConnectionMover,
 ) {
     let peer = stream.peer_addr().ok().map(|peer| peer.ip());
     let pulse = Arc::new(ActivityCounter::default());
@@ -162,6 +178,7 @@ async fn serve(
         let node = node.clone();
         let history = history.clone();
         request.extensions_mut().insert(service_pulse.clone());
+        request.extensions_mut().insert(mover.clone());
         async move { Ok::<_, Infallible>(api::answer(&node, &history, scope, request, peer).await) }
     });
     let connection = Builder::new()

@@ -1,5 +1,9 @@
-//! The response headers of `/api/export`.
+//! The headers of `/api/export`.
 
+/// The media type of a bundle that is sent in pieces of any order. Each begins with its offset and its length, as big-endian `u64`.
+pub(crate) const PIECES_TYPE: &str = "application/vnd.straightway.bundle-pieces";
+/// The header with the length of a bundle that is sent in pieces.
+pub(crate) const BUNDLE_LENGTH_HEADER: &str = "straightway-bundle-length";
 /// The header with the number of artifacts in the bundle.
 pub(crate) const EXPORTED_COUNT_HEADER: &str = "straightway-artifacts";
 /// The header with the number of artifacts that a partial export has left out.

@@ -1,11 +1,13 @@
 //! `export`: writes stored models, images and packages into a bundle.
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt as _, Full};
 use percent_encoding::percent_decode;
@@ -13,9 +15,9 @@ use serde_json::json;
 use straightway_artifacts::commands::ExportRequest;
 use straightway_mirrors::bundle::EarlierFile;
 use tokio::fs::File;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
 
 use super::bundled::{BundleListing, format_artifact_line};
+use super::export_body::{bundle_len, copy, write_error};
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::import::read_bundle_contents;
@@ -26,19 +28,20 @@ use super::typed_path::path_parser;
 use super::warm::stop_signal;
 use crate::artifacts::export_fields::{
     EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
-    WARNING_HEADER,
+    PIECES_TYPE, WARNING_HEADER,
 };
-use crate::client::{ClientError, Progress as _, Reply, authority_of, open_locked, with_suffix};
+use crate::client::{Client, Reply, authority_of, open_locked, with_suffix};
 use crate::config::units::human_bytes;
 use crate::shown::count_with_noun;
 
-/// Number of bytes written at a time.
-const WRITE_BYTES: usize = 1 << 20;
+/// The length of the hole with which a file system is tested.
+const HOLE_BYTES: u64 = 1 << 20;
 /// The time without a write after which a temporary file that has no lock counts as the leftover of a killed export.
 const LEFTOVER_AGE: Duration = Duration::from_mins(10);
 
 /// Arguments of `export`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct ExportArgs {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
     #[arg(required_unless_present_any = ["file", "kept"], value_name = "NAME")]
@@ -58,6 +61,9 @@ pub(super) struct ExportArgs {
     /// Also export the repositories that models need: the base of an adapter, and remote code
     #[arg(long)]
     with_needed: bool,
+    /// Hash every file; without this, files that the node has verified are compared only with their checksums
+    #[arg(long)]
+    verify: bool,
     /// Leave out the files of an earlier bundle, which the other site has imported; may be repeated
     #[arg(long, value_name = "BUNDLE", value_parser = path_parser())]
     since: Vec<PathBuf>,
@@ -84,9 +90,9 @@ impl ExportArgs {
         let write_result = self.write(global, &bar, &mut listing).await;
         bar.finish();
         let response = write_result?;
-        let [artifact_count, left_out_count, bytes] =
-            [EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, CONTENT_LENGTH.as_str()]
-                .map(|name| header_number(&response, name));
+        let bytes = bundle_len(&response).unwrap_or_default();
+        let [artifact_count, left_out_count] = [EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER]
+            .map(|name| header_number(&response, name));
         let format_count =
             |number| count_with_noun(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
         let left_out_names = header_values(&response, LEFT_OUT_NAME_HEADER);
@@ -188,7 +194,8 @@ impl ExportArgs {
         }
         let since = self.earlier_files().await?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
-        let request = serde_json::to_vec(&ExportRequest {
+        let request = ExportRequest {
+            verify: self.verify,
             since,
             names: [self.names.clone(), listed_names].concat(),
             kept: self.kept,
@@ -196,57 +203,92 @@ impl ExportArgs {
             partial: self.partial,
             with_needed: self.with_needed,
             host: authority_of(&global.url),
-        })?;
-        let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
-        let headers =
-            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        let target = "/api/export";
-        let result = client.expect_success(Method::POST, target, target, headers, Some(body)).await;
-        if result.as_ref().is_err_and(|error| error.to_string().contains("unknown field `kept`")) {
+        };
+        let path = &self.output;
+        let is_stdout = path.as_os_str() == "-";
+        // A pipe or a device, such as a tape, cannot be replaced by renaming a temporary file.
+        let is_stream = is_stdout || path.metadata().is_ok_and(|metadata| !metadata.is_file());
+        if !is_stream {
+            return write_atomically(&client, request, path, bar, listing).await;
+        }
+        let mut response = request_bundle(&client, request, false).await?;
+        let file = if is_stdout {
+            io::stdout().as_fd().try_clone_to_owned().map(Into::into)
+        } else {
+            std::fs::File::create(path)
+        };
+        copy(&mut response, file.map_err(write_error(path))?, path, bar, listing).await?;
+        Ok(response)
+    }
+}
+
+async fn request_bundle(
+    client: &Client,
+    mut request: ExportRequest,
+    takes_pieces: bool,
+) -> Result<Reply, CommandFailure> {
+    let mut headers =
+        HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    headers.extend(takes_pieces.then_some((ACCEPT, HeaderValue::from_static(PIECES_TYPE))));
+    let target = "/api/export";
+    loop {
+        let json = serde_json::to_vec(&request)?;
+        let body = Full::new(json.into()).map_err(|never| match never {}).boxed_unsync();
+        let result =
+            client.expect_success(Method::POST, target, target, headers.clone(), Some(body)).await;
+        let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        if error.contains("unknown field `kept`") {
             let message =
                 "the node is too old for --kept; upgrade it, or name the artifacts without --kept";
             return Err(CommandFailure::Error(message.into()));
         }
-        let mut response = result?;
-        bar.total(header_number(&response, CONTENT_LENGTH.as_str()));
-        let path = &self.output;
-        if path.as_os_str() == "-" {
-            copy(&mut response, tokio::io::stdout(), path, bar, listing).await?;
-        } else if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-            // Write directly to a pipe or a device, such as a tape, because it cannot be replaced by renaming a temporary file.
-            let file = File::create(path).await.map_err(write_error(path))?;
-            copy(&mut response, file, path, bar, listing).await?;
-        } else {
-            write_atomically(&mut response, path, bar, listing).await?;
+        if !(request.verify && error.contains("unknown field `verify`")) {
+            return Ok(result?);
         }
-        Ok(response)
+        // A node without this field hashes every file.
+        request.verify = false;
     }
 }
 
 /// Writes the bundle to `PATH.part`, and renames that once it is whole and flushed, so a failure leaves an earlier bundle intact.
 async fn write_atomically(
-    response: &mut Reply,
+    client: &Client,
+    request: ExportRequest,
     path: &Path,
     bar: &TransferBar,
     listing: &mut BundleListing,
-) -> Result<(), CommandFailure> {
+) -> Result<Reply, CommandFailure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let (mut file, part_path) = create_part_file(path).await.map_err(write_error(path))?;
+    let (file, part_path) = create_part_file(path).await.map_err(write_error(path))?;
     let write_and_flush = async {
-        copy(response, &mut file, path, bar, listing).await?;
-        Ok(file.sync_all().await.map_err(write_error(path))?)
+        let takes_pieces = can_have_holes(&file).await.map_err(write_error(path))?;
+        let mut response = request_bundle(client, request, takes_pieces).await?;
+        let output = file.try_clone().await.map_err(write_error(path))?.into_std().await;
+        copy(&mut response, output, path, bar, listing).await?;
+        file.sync_all().await.map_err(write_error(path))?;
+        Ok(response)
     };
-    let result: Result<(), CommandFailure> = tokio::select! {
+    let result: Result<Reply, CommandFailure> = tokio::select! {
         biased;
         () = stop_signal() => Err(CommandFailure::Error("the export was stopped, and has written no bundle".into())),
         result = write_and_flush => result,
     };
-    let result =
-        result.and_then(|()| Ok(std::fs::rename(&part_path, path).map_err(write_error(path))?));
+    let result = result.and_then(|response| {
+        std::fs::rename(&part_path, path).map_err(write_error(path))?;
+        Ok(response)
+    });
     if result.is_err() {
         drop(tokio::fs::remove_file(&part_path).await);
     }
     result
+}
+
+/// Whether the empty `file` can be written in any order at no cost. A file system such as exFAT would first fill each gap with zeros.
+async fn can_have_holes(file: &File) -> io::Result<bool> {
+    let has_hole = file.set_len(HOLE_BYTES).await.is_ok()
+        && file.metadata().await?.blocks() < HOLE_BYTES / 512;
+    file.set_len(0).await?;
+    Ok(has_hole)
 }
 
 /// Opens an empty file beside `path` that no other command writes. Its name is fixed, so that it replaces the leftover of a killed export.
@@ -288,26 +330,6 @@ fn remove_leftovers(path: &Path) {
     }
 }
 
-async fn copy(
-    response: &mut Reply,
-    writer: impl AsyncWrite + Unpin,
-    path: &Path,
-    bar: &TransferBar,
-    listing: &mut BundleListing,
-) -> Result<(), CommandFailure> {
-    let mut writer = BufWriter::with_capacity(WRITE_BYTES, writer);
-    while let Some(bytes) = response.chunk().await {
-        let bytes = bytes.map_err(|error| {
-            let message = format!("the export broke off ({error}); the node's log has the reason. If a file is damaged, --partial names its artifact and takes the rest");
-            CommandFailure::Error(message.into())
-        })?;
-        writer.write_all(&bytes).await.map_err(write_error(path))?;
-        listing.feed(&bytes);
-        bar.advance(bytes.len() as u64);
-    }
-    Ok(writer.flush().await.map_err(write_error(path))?)
-}
-
 /// Returns the percent-decoded values of all response headers called `name`.
 fn header_values(response: &Reply, name: &str) -> Vec<String> {
     let values = response.headers.get_all(name).iter();
@@ -316,8 +338,4 @@ fn header_values(response: &Reply, name: &str) -> Vec<String> {
 
 fn header_number(response: &Reply, name: &str) -> u64 {
     response.header(name).and_then(|text| text.parse().ok()).unwrap_or_default()
-}
-
-fn write_error(path: &Path) -> impl Fn(io::Error) -> ClientError {
-    |source| ClientError::File { act: "writing", path: path.to_owned(), source }
 }

@@ -9,6 +9,7 @@ mod confirm;
 mod du;
 mod explain;
 mod export;
+mod export_body;
 mod failure;
 mod files;
 mod fsck;

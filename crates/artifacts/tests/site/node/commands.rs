@@ -349,8 +349,10 @@ impl Node {
             bundle.records().iter().filter_map(|record| Version::named(&record.name())).collect();
         let (sender, mut receiver) = mpsc::channel(4);
         let pieces = stream::poll_fn(|context| receiver.poll_recv(context)).collect::<Vec<_>>();
-        let (written, pieces) = tokio::join!(bundle.write(sender), pieces);
+        let (written, mut pieces) = tokio::join!(bundle.write_pieces(3, sender), pieces);
         written?;
+        pieces.sort_by_key(|(offset, _)| *offset);
+        let pieces: Vec<_> = pieces.into_iter().map(|(_, bytes)| bytes).collect();
         Ok(Bundle { bytes: pieces.concat().into(), files, versions })
     }
 }

@@ -1,6 +1,7 @@
 //! `export` and `import`: content travels to a node that has never had an origin.
 mod conflicts;
 mod expected_ledger;
+mod export_reads;
 mod folders;
 mod image_shapes;
 mod large;
