@@ -203,6 +203,13 @@ impl Drop for ResponseUpload<'_> {
 }
 
 impl ResponseStore {
+    /// Returns a view that waits for a slow disk. An import would otherwise fail if it began a slice while the write of another one lasts.
+    pub(crate) fn for_import(&self) -> Self {
+        let mut store = self.uncounted();
+        store.cache.object_timeout = SLOW_DISK_TIMEOUT;
+        store
+    }
+
     /// Whether the whole body of `entry` is stored locally. Opens each slice to check.
     pub(crate) async fn is_fully_stored(&self, entry: &StoredResponse) -> bool {
         let Some(body) = entry.sliced_body() else { return true };

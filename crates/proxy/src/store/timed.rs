@@ -21,12 +21,19 @@ pub(super) struct TimedCache {
     pub(super) watch: DiskWatch,
     /// Whether lookups count in the hit statistics and mark objects as recently used.
     pub(super) counts_lookups: bool,
+    /// Replaces [`DISK_TIMEOUT`] for opening and writing an object.
+    pub(super) object_timeout: Duration,
 }
 
 /// These methods wrap the corresponding methods of [`Disks`] and [`RawDiskCache`].
 impl TimedCache {
     pub(super) fn new(cache: Disks) -> Self {
-        Self { watch: cache.watch().clone(), cache, counts_lookups: true }
+        Self {
+            watch: cache.watch().clone(),
+            cache,
+            counts_lookups: true,
+            object_timeout: DISK_TIMEOUT,
+        }
     }
 
     /// Returns the underlying cache, which has no timeouts. Use it only for calls that never wait for the disk, or on threads that may
@@ -39,7 +46,7 @@ impl TimedCache {
         &'a self,
         key: &'a str,
     ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
-        self.watch.limit(DISK_TIMEOUT, || {
+        self.watch.limit(self.object_timeout, || {
             let disk = if self.counts_lookups {
                 self.cache.disk_to_read(key)
             } else {
@@ -65,7 +72,7 @@ impl TimedCache {
     ) -> Result<TimedWriter, CacheError> {
         // Pass no size limit, because the proxy enforces each route's limit itself.
         let begin = || self.cache.writer_up_to(u64::MAX, key, len, options);
-        TimedWriter::begin(&self.watch, DISK_TIMEOUT, begin).await
+        TimedWriter::begin(&self.watch, self.object_timeout, begin).await
     }
 
     pub(super) async fn renew(

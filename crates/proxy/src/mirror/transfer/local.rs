@@ -49,6 +49,7 @@ pub(super) async fn run(
         HolderCall::StoreStriped { fields: headers, len, slices: (body_id, slice_len), index } => {
             let layout =
                 SliceLayout { body_id: *body_id, len: (*slice_len).max(1), is_striped: true };
+            let store = store.for_import();
             let upload = ResponseUpload::striped(
                 &store,
                 request,
@@ -236,7 +237,7 @@ async fn store_locally(
 ) -> Result<(), TransferError> {
     let path = request.original.path_and_query.path();
     let cache_error = |error: CacheError| TransferError::Cache(path.to_owned(), error);
-    let store = mirrors.store.uncounted();
+    let store = mirrors.store.for_import();
     let head = head_of(request, header_lines, len)?;
     let mut upload =
         ResponseUpload::begin(&store, request, head, len).await.map_err(cache_error)?;
