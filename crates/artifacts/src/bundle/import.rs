@@ -18,8 +18,9 @@ use super::report::{ImportReport, ImportedArtifact};
 use super::reuse::{
     RecordWithMirror, ReuseSource, find_sources, image_name, needed_sources, site_for,
 };
+use super::source::BlobSource;
 use super::staging::Staging;
-use super::store::{BundleStore, UnfinishedKey};
+use super::store::{BundleStore, UnfinishedKeys};
 use super::update::{UpdatePlan, repository_of, skip_removed};
 use crate::keep::Keeps;
 
@@ -49,7 +50,7 @@ pub fn check_bundle(
     stream: TransferStream<'_>,
 ) -> BoxFuture<'_, Result<ImportReport, TransferError>> {
     Box::pin(async move {
-        let (mut input, contents) = BundleInput::open(mode, stream).await?;
+        let (mut input, contents) = BundleInput::open(mode, stream, None).await?;
         input.verify(contents.artifacts.iter().collect()).await?;
         Ok(ImportReport::of(&contents, mode))
     })
@@ -65,8 +66,9 @@ impl<'a> OpenBundle<'a> {
         mode: ImportMode,
         skips_missing: bool,
         stream: TransferStream<'a>,
+        source: Option<&'a dyn BlobSource>,
     ) -> Result<Self, TransferError> {
-        let (input, contents) = BundleInput::open(mode, stream).await?;
+        let (input, contents) = BundleInput::open(mode, stream, source).await?;
         let digest = contents.digest();
         let BundleContents { artifacts, reused: reused_blobs, .. } = contents;
         // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
@@ -115,20 +117,34 @@ impl<'a> OpenBundle<'a> {
         self.input.verify(records).await
     }
 
-    /// Verifies the rest of the bundle, and stores the bodies that replace no kept or imported file.
+    /// Verifies the bodies that arrive, and stores those that replace no kept or imported file.
     pub(crate) async fn receive(
         &mut self,
-        unfinished_key: &UnfinishedKey,
+        unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let Self { artifacts, store, staging, mode, input, reused_blobs: reused, .. } = self;
         self.total_bytes = store.plan(artifacts, *mode).await?;
         // Copy the reused files first, because storing the new files could evict the cached copies.
         for (blob, source) in &*reused {
-            Box::pin(store.reuse(blob, source, staging, unfinished_key)).await?;
+            Box::pin(store.reuse(blob, source, staging, unfinished_keys)).await?;
+        }
+        if let Some((source, blobs)) = input.take_source() {
+            let (staged, others): (Vec<_>, _) =
+                blobs.into_iter().partition(|blob| store.conflicts.blobs.contains(&blob.hex));
+            store.store_from(source, others, artifacts, unfinished_keys).await?;
+            for blob in staged {
+                let bytes = store.conflicts.guard(
+                    &store.keeps,
+                    artifacts,
+                    &blob,
+                    source.open(&blob).await?,
+                );
+                store.store_or_stage(&blob, bytes, staging, unfinished_keys).await?;
+            }
         }
         while let Some((blob, bytes)) = input.next_blob().await? {
             let bytes = store.conflicts.guard(&store.keeps, artifacts, &blob, bytes);
-            store.store_or_stage(&blob, bytes, staging, unfinished_key).await?;
+            store.store_or_stage(&blob, bytes, staging, unfinished_keys).await?;
         }
         let mut destinations = Vec::new();
         for (hex, blob_destinations) in &store.bodies {
@@ -142,11 +158,11 @@ impl<'a> OpenBundle<'a> {
     /// Stores the staged bodies and the names of a received bundle. Returns once they would survive a crash of the process.
     pub(crate) async fn finish(
         &mut self,
-        unfinished_key: &UnfinishedKey,
+        unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let Self { artifacts, store, staging, mode, .. } = self;
         while let Some((blob, bytes)) = staging.pop().await? {
-            store.store_blob(&blob, bytes, unfinished_key).await?;
+            store.store_blob(&blob, bytes, unfinished_keys).await?;
         }
         if *mode == ImportMode::Artifacts {
             let mut destinations = store.store_names(artifacts).await?;

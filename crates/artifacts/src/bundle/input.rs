@@ -1,5 +1,5 @@
 //! Divides the incoming bytes of a bundle into metadata for the parser and a stream for each blob.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -11,6 +11,8 @@ use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::transfer::{BodyHasher, TransferError, TransferStream};
 use tokio::task::spawn_blocking;
 
+use super::source::{BlobSource, for_each_blob};
+
 /// Maximum size of bundle metadata that is parsed inline. Larger input is parsed on a blocking thread.
 const MAX_INLINE_PARSE_BYTES: usize = 64 * 1024;
 
@@ -18,10 +20,12 @@ const MAX_INLINE_PARSE_BYTES: usize = 64 * 1024;
 pub(super) struct BundleInput<'a> {
     stream: TransferStream<'a>,
     buffer: Bytes,
-    /// The manifests and configurations that are yet to be handed out. Those of images are files too.
+    /// The verified documents that are files too, as the manifests of images are, and are yet to be handed out.
     documents: std::vec::IntoIter<(String, Vec<u8>)>,
     /// The parser, and the item that it has reached. `None` after the end.
     reader: Option<(BundleReader, BundleStep)>,
+    /// The source that supplies the blobs in place of `stream`, and the blobs that are yet to be handed out.
+    on_demand: Option<(&'a dyn BlobSource, Vec<BundleBlob>)>,
 }
 
 impl<'a> BundleInput<'a> {
@@ -29,14 +33,31 @@ impl<'a> BundleInput<'a> {
     pub(super) async fn open(
         mode: ImportMode,
         stream: TransferStream<'a>,
+        source: Option<&'a dyn BlobSource>,
     ) -> Result<(Self, BundleContents), TransferError> {
-        let mut input =
-            Self { stream, buffer: Bytes::new(), documents: Vec::new().into_iter(), reader: None };
+        let mut input = Self {
+            stream,
+            buffer: Bytes::new(),
+            documents: Vec::new().into_iter(),
+            reader: None,
+            on_demand: None,
+        };
         let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
         let mut contents = reader.take_contents().ok_or(BundleError::Truncated)?;
+        let files = contents.artifacts.iter().flat_map(|record| &record.files);
+        let file_blobs: HashSet<_> = files.filter_map(|file| file.blob.as_ref()).collect();
+        contents.documents.retain(|(hex, _)| file_blobs.contains(hex));
         input.documents = std::mem::take(&mut contents.documents).into_iter();
-        input.reader = Some((reader, step));
+        match source {
+            Some(source) => input.on_demand = Some((source, std::mem::take(&mut contents.blobs))),
+            None => input.reader = Some((reader, step)),
+        }
         Ok((input, contents))
+    }
+
+    /// Takes the blobs that can be read in any order, and their source. [`Self::next_blob`] returns the others.
+    pub(super) fn take_source(&mut self) -> Option<(&'a dyn BlobSource, Vec<BundleBlob>)> {
+        self.on_demand.take()
     }
 
     /// Returns the next blob with its unverified bytes, which the caller must read to their end.
@@ -69,6 +90,18 @@ impl<'a> BundleInput<'a> {
             if file.digest.hex() != *hex && !digests.contains(&file.digest) {
                 digests.push(file.digest.clone());
             }
+        }
+        if let Some((source, blobs)) = self.take_source() {
+            let verify = |blob: BundleBlob| {
+                let digests = stated.get(&blob.hex).cloned().unwrap_or_default();
+                async move {
+                    if digests.is_empty() && source.sealed_hash(&blob).await.is_some() {
+                        return Ok(());
+                    }
+                    verify_blob(&blob, digests, source.open(&blob).await?).await
+                }
+            };
+            for_each_blob(blobs, verify).await?;
         }
         while let Some((blob, bytes)) = self.next_blob().await? {
             verify_blob(&blob, stated.remove(&blob.hex).unwrap_or_default(), bytes).await?;

@@ -24,7 +24,8 @@ use super::input::BundleInput;
 use super::readers::{audience_to_restore, has_proof, proof_at};
 use super::report::ImportReport;
 use super::reuse::RecordWithMirror;
-use super::store::{BundleStore, UnfinishedKey};
+use super::source::BlobSource;
+use super::store::{BundleStore, UnfinishedKeys};
 use super::update::repository_of;
 use crate::keep::Keeps;
 
@@ -59,8 +60,9 @@ impl<'a> BundleRepair<'a> {
         operator: &BundleOperator,
         mode: ImportMode,
         stream: TransferStream<'a>,
+        source: Option<&'a dyn BlobSource>,
     ) -> Result<Self, TransferError> {
-        let (input, contents) = BundleInput::open(mode, stream).await?;
+        let (input, contents) = BundleInput::open(mode, stream, source).await?;
         let bundle = HoldOwner::Bundle(contents.digest().into());
         let omitted_blobs = contents.reused.into_iter().map(|reused| reused.blob.hex).collect();
         let mut mirrors = BTreeMap::new();
@@ -104,20 +106,23 @@ impl<'a> BundleRepair<'a> {
         self.input.verify(Vec::new()).await
     }
 
-    /// Verifies the rest of the bundle, and stores the lost files.
+    /// Stores the lost files. Of a stream, it verifies the other files too.
     pub(crate) async fn run(
         &mut self,
-        unfinished_key: &UnfinishedKey,
+        unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let Self { records, lost_names, store, input, .. } = self;
-        let conflicts = Box::pin(Conflicts::find(&store.keeps, &store.holders, records)).await;
-        if let Some(key) = conflicts.kept_keys.iter().next() {
+        store.conflicts = Box::pin(Conflicts::find(&store.keeps, &store.holders, records)).await;
+        if let Some(key) = store.conflicts.kept_keys.iter().next() {
             return Err(TransferError::Overtaken(key.to_string()));
         }
         store.holders.placement = store.keeps.import_placement(Vec::new()).await;
+        if let Some((source, blobs)) = input.take_source() {
+            store.store_from(source, blobs, records, unfinished_keys).await?;
+        }
         while let Some((blob, bytes)) = input.next_blob().await? {
-            let bytes = conflicts.guard(&store.keeps, records, &blob, bytes);
-            store.store_blob(&blob, bytes, unfinished_key).await?;
+            let bytes = store.conflicts.guard(&store.keeps, records, &blob, bytes);
+            store.store_blob(&blob, bytes, unfinished_keys).await?;
         }
         let mut destinations: Vec<_> = store.bodies.values().flatten().cloned().collect();
         for (destination, file, headers) in lost_names.drain(..) {

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ use super::conflicts::Conflicts;
 use super::destination::{ImportDestination, place_bodies};
 use super::input::verify_blob;
 use super::reuse::{RecordWithMirror, ReuseSource, missing_files_error};
+use super::seal;
+use super::source::{BlobSource, for_each_blob};
 use super::staging::Staging;
 use crate::keep::Keeps;
 
@@ -41,8 +43,8 @@ pub(super) struct BundleStore {
     pub(super) keys_with_credentials: HashSet<String>,
 }
 
-/// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
-pub(super) type UnfinishedKey = Mutex<Option<String>>;
+/// The cache keys of the bodies that an import is currently writing. Used to remove the partial bodies if the import is aborted.
+pub(super) type UnfinishedKeys = Mutex<BTreeSet<String>>;
 
 impl BundleStore {
     pub(super) fn new(proxy: &Proxy, keeps: &Arc<Keeps>, is_for_one_route: bool) -> Self {
@@ -109,26 +111,45 @@ impl BundleStore {
         ReusedBlob { blob, files }: &ReusedBlob,
         source: &ReuseSource,
         staging: &mut Staging,
-        unfinished_key: &UnfinishedKey,
+        unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
-        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            if self.has_intact_copy(destination).await? {
-                continue;
-            }
-            let bytes =
-                source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
-            // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
-            // damaged bundle.
-            let outcome = self.store_or_stage(blob, bytes, staging, unfinished_key).await;
-            return outcome.map_err(|error| {
-                if error.status() == StatusCode::BAD_REQUEST {
-                    missing_files_error(files)
-                } else {
-                    error
-                }
-            });
+        if self.skip_intact(self.destinations(blob)).await?.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let bytes = source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
+        // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
+        // damaged bundle.
+        self.store_or_stage(blob, bytes, staging, unfinished_keys).await.map_err(|error| {
+            if error.status() == StatusCode::BAD_REQUEST {
+                missing_files_error(files)
+            } else {
+                error
+            }
+        })
+    }
+
+    /// Stores several `blobs` of `artifacts` at once, and opens only those that it needs.
+    pub(super) async fn store_from(
+        &self,
+        source: &dyn BlobSource,
+        blobs: Vec<BundleBlob>,
+        artifacts: &[RecordWithMirror],
+        unfinished_keys: &UnfinishedKeys,
+    ) -> Result<(), TransferError> {
+        let store = |blob: BundleBlob| {
+            async move {
+                let rest = self.skip_intact(self.destinations(&blob)).await?;
+                if rest.is_empty() {
+                    return Ok(());
+                }
+                let sealed_hash = source.sealed_hash(&blob).await;
+                let bytes =
+                    self.conflicts.guard(&self.keeps, artifacts, &blob, source.open(&blob).await?);
+                self.write_copies(&blob, rest, bytes, sealed_hash, unfinished_keys).await
+            }
+            .boxed()
+        };
+        for_each_blob(blobs, store).await
     }
 
     pub(super) async fn store_or_stage(
@@ -136,14 +157,14 @@ impl BundleStore {
         blob: &BundleBlob,
         bytes: TransferStream<'_>,
         staging: &mut Staging,
-        unfinished_key: &UnfinishedKey,
+        unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         if !self.conflicts.blobs.contains(&blob.hex) {
-            return self.store_blob(blob, bytes, unfinished_key).await;
+            return self.store_blob(blob, bytes, unfinished_keys).await;
         }
         // Make all checks of `store_blob` now, so that none fails after another file is replaced.
         let mut digests = vec![blob.digest().ok_or(BundleError::Truncated)?];
-        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+        for destination in self.destinations(blob) {
             let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
             self.has_intact_copy(destination).await?;
             add_digests(&mut digests, digest, &self.request(destination)?);
@@ -151,22 +172,32 @@ impl BundleStore {
         staging.push(blob, &digests, bytes).await
     }
 
-    /// Verifies a blob, and stores it under each of its cache keys that lacks an intact copy. The first write consumes the `bytes` stream,
-    /// and later writes read the first copy back.
+    /// Verifies a blob, and stores it under each of its cache keys that lacks an intact copy.
     pub(super) async fn store_blob(
         &self,
         blob: &BundleBlob,
         bytes: TransferStream<'_>,
-        unfinished_key: &UnfinishedKey,
+        unfinished_keys: &UnfinishedKeys,
+    ) -> Result<(), TransferError> {
+        let rest = self.skip_intact(self.destinations(blob)).await?;
+        self.write_copies(blob, rest, bytes, None, unfinished_keys).await
+    }
+
+    /// Stores a blob at the first of `destinations`, and at each further one that lacks an intact copy. The first write consumes `bytes`,
+    /// and later writes read the first copy back.
+    async fn write_copies(
+        &self,
+        blob: &BundleBlob,
+        mut destinations: &[ImportDestination],
+        bytes: TransferStream<'_>,
+        sealed_hash: Option<blake3::Hash>,
+        unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let blob_digest = blob.digest().ok_or(BundleError::Truncated)?;
         let mut unread_stream = Some(bytes);
         let mut first_request = None;
-        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+        while let Some(destination) = destinations.split_off_first() {
             let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
-            if self.has_intact_copy(destination).await? {
-                continue;
-            }
             let request = self.request(destination)?;
             let bytes = match (unread_stream.take(), &first_request) {
                 (Some(bytes), _) => bytes,
@@ -180,17 +211,25 @@ impl BundleStore {
             };
             let mut digests = vec![blob_digest.clone()];
             add_digests(&mut digests, digest, &request);
+            let bytes = match sealed_hash {
+                Some(hash) => {
+                    digests.retain(|digest| *digest != blob_digest);
+                    seal::checked(bytes, blob.len, hash, &destination.path)
+                }
+                None => bytes,
+            };
             let mut headers = self.headers(&request, digest, blob.len);
             if !request.is_for_shared_body() {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
             let _import_guard = self.keeps.register_import(TransferMirror::stem_of(&request));
-            *unfinished_key.lock() = Some(request.key().to_owned());
+            unfinished_keys.lock().insert(request.key().to_owned());
             self.holders.store(&request, (&headers, &digests), (blob.len, bytes)).await?;
-            *unfinished_key.lock() = None;
+            unfinished_keys.lock().remove(request.key());
             first_request.get_or_insert(request);
+            destinations = self.skip_intact(destinations).await?;
         }
-        // Verify the bytes even if no copy had to be stored, so that a damaged bundle is always rejected.
+        // Verify the bytes even if no copy had to be stored, so that a damaged stream is always rejected.
         let Some(bytes) = unread_stream else { return Ok(()) };
         verify_blob(blob, Vec::new(), bytes).await
     }
@@ -269,6 +308,23 @@ impl BundleStore {
             tokio::task::yield_now().await;
         }
         Ok(())
+    }
+
+    fn destinations(&self, blob: &BundleBlob) -> &[ImportDestination] {
+        self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Returns `destinations` from the first one on that lacks an intact copy.
+    async fn skip_intact<'a>(
+        &self,
+        mut destinations: &'a [ImportDestination],
+    ) -> Result<&'a [ImportDestination], TransferError> {
+        while let [first, rest @ ..] = destinations
+            && self.has_intact_copy(first).await?
+        {
+            destinations = rest;
+        }
+        Ok(destinations)
     }
 
     /// Whether an undamaged copy of the body is already stored, so that the import can skip it. Reads the copy from disk, because the cache

@@ -1,6 +1,7 @@
 //! The `import` command. It registers a bundle's files in the ledger, stores them, and then commits the versions, tags and eviction
 //! protection in one ledger change.
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
@@ -16,7 +17,7 @@ use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
 use super::keep::TagSource;
 use super::records::{LedgerAdditions, normalize_name, paths_of};
-use crate::bundle::{BundleRepair, ImportReport, OpenBundle, repository_of};
+use crate::bundle::{BlobSource, BundleRepair, ImportReport, OpenBundle, repository_of};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
 use crate::keep::{CommandLease, IncompleteBodyPolicy, ResolvedPaths, WantedPaths, resolve};
@@ -64,17 +65,30 @@ impl Artifacts {
     ///
     /// # Cancel safety
     /// If the future is dropped, the commit also happens completely or not at all.
-    #[inline(never)]
     pub fn import<'a>(
         &'a self,
         proxy: &'a Proxy,
         request: ImportRequest<'a>,
         stream: TransferStream<'a>,
     ) -> BoxFuture<'a, Result<(ImportReport, KeepList), KeepError>> {
+        self.import_from(proxy, request, stream, None)
+    }
+
+    /// Like [`Self::import`]. With a `source`, it reads `stream` only through the tar header of the first file, and then opens the files
+    /// that it needs, several at once.
+    #[inline(never)]
+    pub fn import_from<'a>(
+        &'a self,
+        proxy: &'a Proxy,
+        request: ImportRequest<'a>,
+        stream: TransferStream<'a>,
+        source: Option<Arc<dyn BlobSource>>,
+    ) -> BoxFuture<'a, Result<(ImportReport, KeepList), KeepError>> {
         Box::pin(async move {
+            let source = source.as_deref();
             self.keeps.detect_unreachable().await;
             if request.purpose == ImportPurpose::Repair {
-                let report = Box::pin(self.repair_from(proxy, request, stream)).await?;
+                let report = Box::pin(self.repair_from(proxy, request, stream, source)).await?;
                 return Ok((report, KeepList::default()));
             }
             if request.mode == ImportMode::Artifacts {
@@ -88,6 +102,7 @@ impl Artifacts {
                 mode,
                 skips_missing,
                 stream,
+                source,
             ))
             .await?;
             self.give_main_to_new_models(&mut bundle);
@@ -103,9 +118,9 @@ impl Artifacts {
                 ));
             }
             if request.mode == ImportMode::Blobs {
-                let unfinished_key = parking_lot::Mutex::default();
-                Box::pin(bundle.receive(&unfinished_key)).await?;
-                Box::pin(bundle.finish(&unfinished_key)).await?;
+                let unfinished_keys = parking_lot::Mutex::default();
+                Box::pin(bundle.receive(&unfinished_keys)).await?;
+                Box::pin(bundle.finish(&unfinished_keys)).await?;
                 return Ok((bundle.settle(false), KeepList::default()));
             }
             let (mut lease, mut keep_error) =
@@ -159,14 +174,18 @@ impl Artifacts {
         proxy: &Proxy,
         request: ImportRequest<'_>,
         stream: TransferStream<'_>,
+        source: Option<&dyn BlobSource>,
     ) -> Result<ImportReport, KeepError> {
         self.keeps.ledger.require_current().await?;
         let planning =
-            BundleRepair::plan(proxy, &self.keeps, request.operator, request.mode, stream);
+            BundleRepair::plan(proxy, &self.keeps, request.operator, request.mode, stream, source);
         let mut repair = Box::pin(planning).await?;
         let files = std::mem::take(&mut repair.files);
         if request.is_dry_run || files.is_empty() {
-            repair.check().await?;
+            // The sender of a stream expects it to be read to its end.
+            if request.is_dry_run || source.is_none() {
+                repair.check().await?;
+            }
             return Ok(repair.report);
         }
         let lease =
@@ -175,7 +194,7 @@ impl Artifacts {
         let files: Vec<_> = files.iter().collect();
         let store_files = Box::pin(async {
             self.keeps.ledger.read().check_preconditions(&repair.preconditions)?;
-            repair.run(&lease.unfinished_key).await?;
+            repair.run(&lease.unfinished_keys).await?;
             self.keeps.lease_and_replicate(&lease, &files, &keys).await
         });
         let outcome = lease.renew_during(store_files).await;
@@ -240,11 +259,11 @@ impl Artifacts {
             if keep.is_some() {
                 Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodyPolicy::Drop)).await?;
             }
-            Box::pin(bundle.receive(&lease.unfinished_key)).await?;
+            Box::pin(bundle.receive(&lease.unfinished_keys)).await?;
             if !bundle.replaced_keys().is_empty() {
                 Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
             }
-            Box::pin(bundle.finish(&lease.unfinished_key)).await?;
+            Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
             let report = bundle.settle(!lacks_room && request.purpose == ImportPurpose::Publish);
             let resolved_paths =
                 resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))

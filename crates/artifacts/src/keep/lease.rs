@@ -35,8 +35,8 @@ pub(crate) struct CommandLease {
     leases: Arc<LocalLeases>,
     requester: Requester,
     pub(crate) id: LeaseId,
-    /// The key of the body that is being stored. If the command ends before the body is complete, the slices written so far are removed.
-    pub(crate) unfinished_key: Mutex<Option<String>>,
+    /// The keys of the bodies that are being stored. If the command ends before a body is complete, the slices written so far are removed.
+    pub(crate) unfinished_keys: Mutex<BTreeSet<String>>,
     is_disarmed: bool,
 }
 
@@ -68,7 +68,7 @@ impl LocalLeases {
             leases: self.clone(),
             requester: requester.clone(),
             id,
-            unfinished_key: Mutex::default(),
+            unfinished_keys: Mutex::default(),
             is_disarmed: false,
         }
     }
@@ -165,15 +165,15 @@ impl CommandLease {
         if std::mem::replace(&mut self.is_disarmed, true) {
             return None;
         }
-        let action = match self.unfinished_key.get_mut().take() {
-            Some(key) => Action::Commit(
+        let keys = std::mem::take(self.unfinished_keys.get_mut());
+        let action = if keys.is_empty() {
+            Action::EndLease(self.id)
+        } else {
+            let discards = keys.into_iter().map(|key| Discard::Stem(key.into())).collect();
+            Action::Commit(
                 Some(self.id),
-                Command::Remove(Removal {
-                    discards: vec![Discard::Stem(key.into())],
-                    ..Removal::default()
-                }),
-            ),
-            None => Action::EndLease(self.id),
+                Command::Remove(Removal { discards, ..Removal::default() }),
+            )
         };
         let leases = self.leases.clone();
         let id = self.id;

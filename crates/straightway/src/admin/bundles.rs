@@ -10,20 +10,22 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use serde::Serialize;
 use straightway_artifacts::Requester;
-use straightway_artifacts::bundle::ImportReport;
+use straightway_artifacts::bundle::{BlobSource, ImportReport};
 use straightway_artifacts::commands::{ImportPurpose, ImportRequest};
 use straightway_artifacts::keep::messages::{KeepEnd, KeepSummary};
 use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
 use straightway_proxy::Proxy;
-use straightway_proxy::transfer::{BundleOperator, TransferError};
+use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
+use super::import_link;
 use super::keeps::member_token;
 use super::messages::{AdminBody, json_response};
 use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
+use crate::artifacts::import_messages::{BundlePart, IDLE_TIMEOUT};
 use crate::artifacts::stock::OfflineSnapshot;
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
@@ -31,8 +33,6 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::warm::{minutes_warning, parse_keep_time};
 
-/// How long an import waits for its next bytes.
-const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long to keep reading the request body after rejecting a bundle. Closing a connection with unread bytes can make the client lose the
 /// error response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +43,21 @@ static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 /// Maximum number of artifact versions listed in a message to the user.
 pub(super) const MAX_LISTED_VERSIONS: usize = 50;
 const NOT_KEPT_WARNING: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
+
+/// An admitted import, which may outlive its request.
+struct ImportJob {
+    node: Arc<NodeState>,
+    proxy: Arc<Proxy>,
+    operator: BundleOperator,
+    requester: Requester,
+    mode: ImportMode,
+    keep: Option<KeepDuration>,
+    skips_missing: bool,
+    purpose: ImportPurpose,
+    is_dry_run: bool,
+    unit_warning: Option<String>,
+    _permit: SemaphorePermit<'static>,
+}
 
 /// The response to an import.
 #[derive(Serialize)]
@@ -73,25 +88,28 @@ pub(super) async fn import(
 }
 
 async fn store(
-    node: &NodeState,
+    node: &Arc<NodeState>,
     head: &Parts,
     body: &mut Incoming,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    let (proxy, mut operator, _permit) = admit(node, head)?;
+    let (proxy, mut operator, permit) = admit(node, head)?;
     let mut mode = ImportMode::Artifacts;
     let mut keep_time = None;
     let mut unit_warning = None;
     let mut skips_missing = false;
     let mut purpose = ImportPurpose::Publish;
     let mut is_dry_run = false;
+    let mut head_bytes = None;
+    let mut has_seals = false;
     for parameter in parameters(head.uri.query().unwrap_or_default()) {
         match parameter? {
             ("host", value) => operator.host = value,
             ("route", value) => operator.route = Some(value),
-            (name @ ("blobs" | "skip_missing" | "dry_run" | "repair" | "bad_files"), value)
-                if value != "true" =>
-            {
+            (
+                name @ ("blobs" | "skip_missing" | "dry_run" | "repair" | "bad_files" | "seals"),
+                value,
+            ) if value != "true" => {
                 return Err(bad_request(format!("{name} takes only true")));
             }
             ("blobs", _) => mode = ImportMode::Blobs,
@@ -100,6 +118,11 @@ async fn store(
             ("repair", _) => purpose = ImportPurpose::Repair,
             ("bad_files", _) if purpose == ImportPurpose::Repair => {}
             ("bad_files", _) => purpose = ImportPurpose::PublishRest,
+            ("seals", _) => has_seals = true,
+            ("head_bytes", value) => {
+                head_bytes =
+                    Some(value.parse().map_err(|_| bad_request("head_bytes takes a number"))?);
+            }
             ("keep", value) => {
                 keep_time = Some(parse_keep_time(&value).map_err(bad_request)?);
                 unit_warning = minutes_warning(&value);
@@ -123,27 +146,24 @@ async fn store(
             "a repair changes no version and no keep; leave out keep and skip_missing",
         ));
     }
-    let request = ImportRequest {
-        operator: &operator,
-        requester,
+    let job = ImportJob {
+        node: node.clone(),
+        proxy: proxy.clone(),
+        operator,
+        requester: requester.clone(),
         mode,
         keep: keep_time,
         skips_missing,
         purpose,
         is_dry_run,
+        unit_warning,
+        _permit: permit,
     };
-    let mut response = run_import(node, proxy, request, body).await?;
-    response.warnings.extend(unit_warning);
-    json_response(&response)
-}
-
-async fn run_import(
-    node: &NodeState,
-    proxy: &Proxy,
-    request: ImportRequest<'_>,
-    body: &mut Incoming,
-) -> Result<ImportResponse, Problem> {
-    let ImportRequest { keep, purpose, is_dry_run, .. } = request;
+    if let Some(len) = head_bytes {
+        return import_link::accept(head, has_seals, |link| {
+            Box::pin(run_import(job, link.read(BundlePart::Head, len), Some(Arc::new(link))))
+        });
+    }
     let bundle = stream::try_unfold(body, |body| async move {
         match timeout(IDLE_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => Ok(Some((frame.into_data().unwrap_or_default(), body))),
@@ -151,10 +171,22 @@ async fn run_import(
             Ok(Some(Err(_))) | Err(_) => Err(TransferError::from(BundleError::Truncated)),
         }
     });
+    json_response(&run_import(job, bundle.boxed(), None).await?)
+}
+
+async fn run_import(
+    job: ImportJob,
+    bundle: TransferStream<'_>,
+    source: Option<Arc<dyn BlobSource>>,
+) -> Result<ImportResponse, Problem> {
+    let ImportJob { node, proxy, operator, requester, .. } = &job;
+    let ImportJob { mode, keep, skips_missing, purpose, is_dry_run, .. } = job;
+    let request =
+        ImportRequest { operator, requester, mode, keep, skips_missing, purpose, is_dry_run };
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let stock_before =
         if is_offline && !is_dry_run { Some(OfflineSnapshot::capture(node).await) } else { None };
-    let import_result = node.artifacts.import(proxy, request, bundle.boxed()).await;
+    let import_result = node.artifacts.import_from(proxy, request, bundle, source).await;
     match &import_result {
         _ if is_dry_run => {}
         Ok((report, _)) if purpose == ImportPurpose::Repair => {
@@ -186,6 +218,7 @@ async fn run_import(
         .chain(report_warnings(&report))
         .chain(is_at_risk.then(|| NOT_KEPT_WARNING.to_owned()))
         .chain(replica_warnings)
+        .chain(job.unit_warning)
         .collect();
     let kept = keep_report.earliest_end();
     Ok(ImportResponse { report, evicted: evicted.unwrap_or_default(), warnings, kept })

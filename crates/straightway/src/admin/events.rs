@@ -262,7 +262,7 @@ fn upgrade(
 }
 
 /// Takes an upgraded connection from hyper. Returns its socket, and the bytes that were read after the request.
-async fn take_upgraded_socket(
+pub(super) async fn take_upgraded_socket(
     on_upgrade: OnUpgrade,
 ) -> Result<(std::net::TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
     let upgraded: Upgraded = on_upgrade.await?;

@@ -18,6 +18,7 @@ pub(crate) mod explain;
 mod export;
 mod health;
 mod history;
+mod import_link;
 mod keeps;
 mod limits;
 mod messages;
@@ -174,10 +175,12 @@ async fn serve(
     // Duplicate the file descriptor for use at shutdown, because hyper takes the socket and does not return it.
     let socket = stream.as_fd().try_clone_to_owned().ok();
     let state = node.clone();
+    let service_stop = stop.clone();
     let service = service_fn(move |mut request| {
         let node = node.clone();
         let history = history.clone();
         request.extensions_mut().insert(service_pulse.clone());
+        request.extensions_mut().insert(import_link::StopSignal(service_stop.clone()));
         request.extensions_mut().insert(mover.clone());
         async move { Ok::<_, Infallible>(api::answer(&node, &history, scope, request, peer).await) }
     });

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
+use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls_pki_types::ServerName;
@@ -35,6 +36,7 @@ pub struct Reply {
     /// The response's headers.
     pub headers: HeaderMap,
     body: Incoming,
+    upgrade: Option<OnUpgrade>,
     authority: String,
     was_token_sent: bool,
     note: Option<Arc<str>>,
@@ -300,7 +302,7 @@ impl Client {
             .map_err(connection_error)?;
         boxed::spawn(async move {
             // Ignore a connection error here, because reading the response body reports it too.
-            drop(connection.await);
+            drop(connection.with_upgrades().await);
         });
         let has_body = body.is_some();
         let body =
@@ -325,10 +327,11 @@ impl Client {
             let timeout = if is_slow { SLOW_ENDPOINT_TIMEOUT } else { READ_TIMEOUT };
             with_timeout(&authority, "answered", timeout, response).await?
         };
-        let (head, body) = response.into_parts();
+        let (mut head, body) = response.into_parts();
         Ok(Reply {
             status: head.status,
             headers: head.headers,
+            upgrade: head.extensions.remove(),
             body,
             authority,
             was_token_sent: sends_token,
@@ -352,6 +355,23 @@ impl Client {
         } else {
             Err(error_from_reply(method, key, reply).await)
         }
+    }
+
+    /// Asks the node to switch the connection of a `POST` to `protocol`. Returns `None` after any other response.
+    pub(crate) async fn upgrade(
+        &self,
+        path: &str,
+        protocol: &'static str,
+    ) -> Result<Option<TokioIo<Upgraded>>, ClientError> {
+        let headers = HeaderMap::from_iter([
+            (header::CONNECTION, HeaderValue::from_static("Upgrade")),
+            (header::UPGRADE, HeaderValue::from_static(protocol)),
+        ]);
+        let Reply { upgrade, authority, .. } = self.send(Method::POST, path, headers, None).await?;
+        let Some(upgrade) = upgrade else { return Ok(None) };
+        let connection =
+            upgrade.await.map_err(|source| ClientError::Broken { authority, source })?;
+        Ok(Some(TokioIo::new(connection)))
     }
 
     /// Opens a connection. Also returns the authority for the `Host` header.

@@ -29,3 +29,14 @@ pub(crate) fn raise_open_files() -> io::Result<()> {
     let set = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
     Ok(set(maximum).or_else(|_| set(current.map(|files| files.max(OPEN_MAX))))?)
 }
+
+/// Leaves reading ahead to the system.
+pub(crate) fn prefetch(_file: &std::fs::File, _range: std::ops::Range<u64>) {}
+
+pub(crate) fn share_secret(_secret: &[u8]) -> io::Result<(std::fs::File, String)> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) fn read_shared_secret(_path: &str, _secret: &mut [u8]) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,4 +1,5 @@
 //! Opens a folder with a model, a Hugging Face cache or an OCI image layout as a bundle.
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use straightway_mirrors::bundle::{
@@ -43,5 +44,5 @@ fn open_layout(folder: &Path) -> Result<BundleSource, SourceError> {
         BundleContents::read(index, ImportMode::Blobs, |blob| read_document(&path_of(&blob.hex)))?;
     check_blobs(&contents, |hex| len_of(&path_of(hex)))?;
     let paths = contents.blobs.iter().map(|blob| (blob.hex.clone(), path_of(&blob.hex))).collect();
-    Ok(BundleSource::Folder(contents, paths))
+    Ok(BundleSource::Folder(contents, paths, BTreeMap::new()))
 }

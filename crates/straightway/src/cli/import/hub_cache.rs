@@ -67,10 +67,10 @@ pub(super) fn open(
         }
         all_snapshots.extend(snapshots);
     }
-    scan.set_progress_total(all_snapshots.iter().flat_map(|(_, local_files)| local_files));
+    scan.hash_all(all_snapshots.iter().flat_map(|(_, local_files)| local_files));
     let mut models = Vec::new();
     for (mut model, local_files) in all_snapshots {
-        let listed_files = std::mem::replace(&mut model.files, scan.hash_and_verify(&local_files));
+        let listed_files = std::mem::replace(&mut model.files, scan.take_sound(&local_files));
         let entries: BTreeMap<_, _> =
             listed_files.iter().map(|file| (&file.name, &file.entry)).collect();
         for file in &mut model.files {

@@ -1,11 +1,13 @@
 //! `import`: sends a bundle, or the files of a folder, to a node.
 //!
-//! The node reads a bundle as a stream, so the index must come first. This command reorders archives and packs folders accordingly.
+//! The node asks for the parts of an archive or a folder that it lacks. A pipe is sent as a stream, and so is everything for a node that
+//! does not upgrade the connection.
 mod archive;
 mod card;
 mod folder;
 mod hub_cache;
 mod inspect;
+mod on_demand;
 mod own_model;
 mod scan;
 mod secrets;
@@ -34,6 +36,7 @@ use straightway_mirrors::bundle::ImportMode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
+use self::on_demand::{MAX_REPORT_BYTES, answer_reads, head_of};
 use self::scan::{FolderScan, ScanReport};
 use self::source::{BundleSource, SourceError};
 use super::bundled::format_artifact_line;
@@ -42,12 +45,14 @@ use super::global::GlobalOptions;
 use super::output::{TransferBar, escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
 use super::{listeners, tag_changes};
+use crate::artifacts::import_messages::IMPORT_PROTOCOL;
 use crate::client::{Client, ClientError, Progress as _, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::count_with_noun;
 
-/// Maximum size of the import report that is read from the node.
-const MAX_REPORT_BYTES: usize = 64 << 20;
+/// Sending a shorter bundle whole takes too little time for a warning.
+const LONG_BUNDLE_BYTES: u64 = 1 << 30;
+const NO_UPGRADE_WARNING: &str = "the node or a proxy has refused to upgrade the connection, so all files are sent, even stored ones";
 
 /// Arguments of `import`.
 #[derive(Debug, Args)]
@@ -91,35 +96,12 @@ impl ImportArgs {
         let (source, ScanReport { omitted_files, warnings }) =
             self.open(mode, global.quiet || global.json).await?;
         let bar = Arc::new(TransferBar::new(&name, global.quiet || global.json));
-        if let Some(len) = source.len() {
-            bar.total(len);
+        if let Some(contents) = source.contents() {
+            bar.total(contents.archive_len());
         }
-        let (sender, mut receiver) = mpsc::channel(4);
-        let upload_bar = bar.clone();
-        let chunks = stream::poll_fn(move |cx| receiver.poll_recv(cx))
-            .inspect(move |bytes: &Bytes| upload_bar.advance(bytes.len() as u64));
-        let (error_sender, mut error_receiver) = tokio::sync::oneshot::channel();
-        // Use a plain thread, because the runtime would wait for a `spawn_blocking` task. That task could still be blocked on an idle pipe
-        // when the node rejects the import.
-        std::thread::spawn(move || {
-            // Report the error before dropping `sender`, which ends the request body. Otherwise the node's error about a truncated bundle
-            // could hide the real cause.
-            if let Err(error) = source.send(&sender) {
-                drop(error_sender.send(error));
-            }
-        });
-        let report = if self.dry_run
-            && let Some(address) = silent_address(&client).await
-        {
-            check_without_node(&address, mode, chunks.boxed()).await
-        } else {
-            let target = self.request_target(global, mode, !omitted_files.is_empty());
-            send_to_node(&client, &name, &target, chunks.boxed()).await
-        };
+        let target = self.request_target(global, mode, !omitted_files.is_empty());
+        let report = self.send(&client, &target, mode, source, bar.clone()).await;
         bar.finish();
-        if let Ok(error) = error_receiver.try_recv() {
-            return Err(error.into());
-        }
         let mut report = report?;
         if let Some(fields) = report.as_object_mut().filter(|_| !omitted_files.is_empty()) {
             fields.insert("left_out".to_owned(), serde_json::json!(omitted_files));
@@ -156,6 +138,51 @@ impl ImportArgs {
             )
         };
         Err(CommandFailure::Error(format!("{name} {outcome}; see the warnings above").into()))
+    }
+
+    /// Hands the bundle to the node, and returns the report.
+    async fn send(
+        &self,
+        client: &Client,
+        target: &str,
+        mode: ImportMode,
+        source: BundleSource,
+        bar: Arc<TransferBar>,
+    ) -> Result<Value, CommandFailure> {
+        let name = self.from.display().to_string();
+        let silent_address = if self.dry_run { silent_address(client).await } else { None };
+        if let Some(head) = source.contents().filter(|_| silent_address.is_none()).map(head_of) {
+            let seals = if source.has_seals() { "&seals=true" } else { "" };
+            let target = format!("{target}&head_bytes={}{seals}", head.len());
+            if let Some(connection) = client.upgrade(&target, IMPORT_PROTOCOL).await? {
+                return spawn_blocking(move || {
+                    answer_reads(connection, name, &head, &source, &bar)
+                })
+                .await?;
+            }
+            if source.contents().is_some_and(|contents| contents.archive_len() > LONG_BUNDLE_BYTES)
+            {
+                bar.suspend(|| eprintln!("warning: {NO_UPGRADE_WARNING}"));
+            }
+        }
+        let (sender, mut receiver) = mpsc::channel(4);
+        let chunks = stream::poll_fn(move |cx| receiver.poll_recv(cx))
+            .inspect(move |bytes: &Bytes| bar.advance(bytes.len() as u64));
+        let (error_sender, mut error_receiver) = tokio::sync::oneshot::channel();
+        // Use a plain thread, because the runtime would wait for a `spawn_blocking` task. That task could still be blocked on an idle pipe
+        // when the node rejects the import.
+        std::thread::spawn(move || {
+            // Report the error before dropping `sender`, which ends the request body. Otherwise the node's error about a truncated bundle
+            // could hide the real cause.
+            if let Err(error) = source.send(&sender) {
+                drop(error_sender.send(error));
+            }
+        });
+        let report = match silent_address {
+            Some(address) => check_without_node(&address, mode, chunks.boxed()).await,
+            None => send_to_node(client, &name, target, chunks.boxed()).await,
+        };
+        error_receiver.try_recv().map_or(report, |error| Err(error.into()))
     }
 
     fn mode(&self) -> Result<ImportMode, String> {

@@ -74,8 +74,8 @@ fn check_model(
         .filter_map(|file| Some((file.name.clone(), len_of(&file.path)?)))
         .collect();
     let warnings = inspect(folder, &listed_lengths)?;
-    scan.set_progress_total(local_files.iter());
-    let files = scan.hash_and_verify(local_files);
+    scan.hash_all(local_files.iter());
+    let files = scan.take_sound(local_files);
     // Inspect the model again if the files have changed. Hashing takes minutes, during which a shard may be rewritten or turn out to be
     // unreadable.
     let hashed_lengths: FileLengths =

@@ -1,10 +1,14 @@
 //! [`FolderScan`]: finds and hashes the files of a folder before any is sent, and leaves out the bad ones. It does blocking I/O.
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::thread;
 
+use parking_lot::Mutex;
+use straightway_artifacts::bundle::{Blake3, Blake3Hasher, SealKey};
 use straightway_mirrors::bundle::{LayoutWriter, MAX_BUNDLE_FILES, MAX_DOCUMENT_BYTES};
 use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is_safe_path};
 use straightway_mirrors::{Algorithm, Digest, Hasher};
@@ -15,6 +19,8 @@ use crate::client::Progress as _;
 
 /// Maximum length of a percent-encoded file name. The name becomes part of a cache key, which is limited to 2 KiB.
 const MAX_ENCODED_BYTES: usize = 1536;
+/// Maximum number of files that are hashed at once, which bounds memory and seeks.
+const MAX_THREADS: usize = 8;
 
 /// A file that the folder scan has found but not yet hashed.
 pub(super) struct FoundFile {
@@ -29,8 +35,10 @@ pub(super) struct FoundFile {
 pub(super) struct FolderScan {
     bar: TransferBar,
     entry_count: usize,
-    /// The files hashed so far, keyed by symlink target and expected digest. This avoids rehashing files that several snapshots share.
-    hashed_files: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
+    /// The results of [`Self::hash_all`], by the path of each found file.
+    hashed_files: HashMap<PathBuf, Result<RecordedFile, String>>,
+    /// The BLAKE3 of each blob that is long enough for a seal.
+    blob_hashes: BTreeMap<String, Blake3>,
     /// The local path of each blob, keyed by the blob's digest.
     blob_paths: BTreeMap<String, PathBuf>,
     report: ScanReport,
@@ -51,6 +59,7 @@ impl FolderScan {
             bar,
             entry_count: 0,
             hashed_files: HashMap::new(),
+            blob_hashes: BTreeMap::new(),
             blob_paths: BTreeMap::new(),
             report: ScanReport::default(),
         }
@@ -126,19 +135,52 @@ impl FolderScan {
         children(folder).inspect_err(|error| self.report_omitted(folder, error)).unwrap_or_default()
     }
 
-    /// Sets the progress bar's length to the total size of `files`.
-    pub(super) fn set_progress_total<'a>(&self, files: impl Iterator<Item = &'a FoundFile>) {
-        self.bar.total(files.filter_map(|file| len_of(&file.path)).fold(0, u64::saturating_add));
+    /// Hashes several `files` at once. A file that several snapshots link to is read only once.
+    pub(super) fn hash_all<'a>(&mut self, files: impl Iterator<Item = &'a FoundFile>) {
+        let mut links = BTreeMap::<_, Vec<_>>::new();
+        for file in files {
+            let target = file.path.canonicalize().unwrap_or_else(|_| file.path.clone());
+            // Begin with the longest files, so that the threads end at about the same time.
+            let len = Reverse(len_of(&target).unwrap_or_default());
+            let digest = file.expected_digest.as_ref().map(Digest::hex);
+            links.entry((len, target.into_os_string(), digest)).or_default().push(file);
+        }
+        self.bar.total(links.keys().map(|(Reverse(len), ..)| *len).fold(0, u64::saturating_add));
+        let queue = Mutex::new(links.into_values());
+        let next_links = || queue.lock().next();
+        let hashed_files = Mutex::new(&mut self.hashed_files);
+        let blob_hashes = Mutex::new(&mut self.blob_hashes);
+        on_all_cores(|| {
+            while let Some(links) = next_links() {
+                let outcome = hash(links[0], &self.bar).map_err(|error| error.to_string());
+                if let Ok((RecordedFile { blob: Some(hex), .. }, Some(blake3))) = &outcome {
+                    blob_hashes.lock().insert(hex.clone(), *blake3);
+                }
+                let outcome = outcome.map(|(file, _)| file);
+                hashed_files
+                    .lock()
+                    .extend(links.iter().map(|link| (link.path.clone(), outcome.clone())));
+            }
+        });
     }
 
-    /// Hashes `files` and returns the valid ones. The others are reported as omitted.
-    pub(super) fn hash_and_verify(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
-        let check = |file: &FoundFile| {
-            self.hash_and_verify_one(file)
-                .inspect_err(|error| self.report_omitted(&file.path, error))
-                .ok()
-        };
-        files.iter().filter_map(check).collect()
+    /// Returns those of `files` that [`Self::hash_all`] has found valid. The others are reported as omitted.
+    pub(super) fn take_sound(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
+        let mut sound_files = Vec::new();
+        for FoundFile { name, path, .. } in files {
+            match self
+                .hashed_files
+                .remove(path)
+                .unwrap_or_else(|| Err("it was not hashed".to_owned()))
+            {
+                Ok(file) => {
+                    self.blob_paths.extend(file.blob.clone().map(|hex| (hex, path.clone())));
+                    sound_files.push(RecordedFile { name: name.clone(), ..file });
+                }
+                Err(reason) => self.report_omitted(path, reason),
+            }
+        }
+        sound_files
     }
 
     /// Builds a bundle from `models`, skipping any model that has no successfully hashed file.
@@ -156,58 +198,64 @@ impl FolderScan {
         {
             layout.add_artifact(model)?;
         }
-        Ok(BundleSource::Folder(layout.finish()?, std::mem::take(&mut self.blob_paths)))
+        Ok(BundleSource::Folder(
+            layout.finish()?,
+            std::mem::take(&mut self.blob_paths),
+            std::mem::take(&mut self.blob_hashes),
+        ))
     }
+}
 
-    fn hash_and_verify_one(&mut self, local_file: &FoundFile) -> io::Result<RecordedFile> {
-        let key = (local_file.path.canonicalize()?, local_file.expected_digest.clone());
-        if let Some(hashed_file) = self.hashed_files.get(&key) {
-            self.bar.advance(hashed_file.size);
-            return Ok(RecordedFile { name: local_file.name.clone(), ..hashed_file.clone() });
+/// Runs `work` on this thread and on one more for each further core, as far as the system grants them.
+fn on_all_cores(work: impl Fn() + Sync) {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        for _ in 1..cores.min(MAX_THREADS) {
+            drop(thread::Builder::new().spawn_scoped(scope, &work));
         }
-        let file = self.hash(local_file)?;
-        self.blob_paths.extend(file.blob.clone().map(|hex| (hex, local_file.path.clone())));
-        self.hashed_files.insert(key, file.clone());
-        Ok(file)
-    }
+        work();
+    });
+}
 
-    fn hash(
-        &self,
-        FoundFile { name, path, expected_digest }: &FoundFile,
-    ) -> io::Result<RecordedFile> {
-        let len_and_mtime =
-            || fs::metadata(path).map(|metadata| (metadata.len(), metadata.modified().ok()));
-        let (len, modified) = len_and_mtime()?;
-        let other_digest =
-            expected_digest.clone().filter(|digest| digest.algorithm() != Algorithm::Sha256);
-        let algorithms = [Digest::zero(Algorithm::Sha256)].into_iter().chain(other_digest);
-        let mut hashers: Vec<_> =
-            algorithms.filter_map(|algorithm| algorithm.hasher(Some(len))).collect();
-        let mut file = File::open(path)?.take(len);
-        loop {
-            let chunk = read_up_to(&mut file, READ_BYTES)?;
-            if chunk.is_empty() {
-                break;
-            }
-            for hasher in &mut hashers {
-                hasher.update(&chunk);
-            }
-            self.bar.advance(chunk.len() as u64);
+/// Computes all hashes of a file from one read, so that they are of the same bytes even if it changes.
+fn hash(
+    FoundFile { name, path, expected_digest }: &FoundFile,
+    bar: &TransferBar,
+) -> io::Result<(RecordedFile, Option<Blake3>)> {
+    let len_and_mtime =
+        || fs::metadata(path).map(|metadata| (metadata.len(), metadata.modified().ok()));
+    let (len, modified) = len_and_mtime()?;
+    let other_digest =
+        expected_digest.clone().filter(|digest| digest.algorithm() != Algorithm::Sha256);
+    let algorithms = [Digest::zero(Algorithm::Sha256)].into_iter().chain(other_digest);
+    let mut hashers: Vec<_> =
+        algorithms.filter_map(|algorithm| algorithm.hasher(Some(len))).collect();
+    let mut blake3 = (len >= SealKey::MIN_BLOB_BYTES).then(Blake3Hasher::new);
+    let mut file = File::open(path)?.take(len);
+    loop {
+        let chunk = read_up_to(&mut file, READ_BYTES)?;
+        if chunk.is_empty() {
+            break;
         }
-        if file.limit() > 0 || len_and_mtime()? != (len, modified) {
-            return Err(io::Error::other("it has changed while it was read"));
+        for hasher in &mut hashers {
+            hasher.update(&chunk);
         }
-        let digest = hashers.last().map(Hasher::actual);
-        let digest = digest.filter(|actual| {
-            expected_digest.as_ref().is_none_or(|expected_digest| expected_digest == actual)
-        });
-        let mismatch_error = || io::Error::other("it does not have its digest; download it again");
-        let blob = hashers.first().map(|sha256| sha256.actual().hex());
-        Ok(RecordedFile {
-            blob,
-            ..RecordedFile::new(name.clone(), len, digest.ok_or_else(mismatch_error)?)
-        })
+        if let Some(blake3) = &mut blake3 {
+            blake3.update(&chunk);
+        }
+        bar.advance(chunk.len() as u64);
     }
+    if file.limit() > 0 || len_and_mtime()? != (len, modified) {
+        return Err(io::Error::other("it has changed while it was read"));
+    }
+    let digest = hashers.last().map(Hasher::actual);
+    let digest = digest.filter(|actual| {
+        expected_digest.as_ref().is_none_or(|expected_digest| expected_digest == actual)
+    });
+    let mismatch_error = || io::Error::other("it does not have its digest; download it again");
+    let blob = hashers.first().map(|sha256| sha256.actual().hex());
+    let file = RecordedFile::new(name.clone(), len, digest.ok_or_else(mismatch_error)?);
+    Ok((RecordedFile { blob, ..file }, blake3.as_ref().map(Blake3Hasher::finalize)))
 }
 
 /// Lists the entries of `folder`. Stops at [`MAX_BUNDLE_FILES`] + 1, so that the caller can detect that there are too many. Returns an empty

@@ -5,11 +5,14 @@ use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use straightway_artifacts::bundle::{Blake3, SealKey};
 use straightway_mirrors::bundle::{
     BundleContents, BundleError, END_OF_ARCHIVE, EntryName, padding,
 };
 use thiserror::Error;
 use tokio::sync::mpsc::Sender;
+
+use crate::sys;
 
 /// Number of bytes read at a time.
 pub(super) const READ_BYTES: u64 = 512 * 1024;
@@ -47,19 +50,43 @@ pub(super) enum BundleSource {
     Stream(PathBuf, Box<dyn Read + Send>),
     /// A tar file: its path, its parsed contents, the open file, and a map from each blob's digest to its byte offset.
     Archive(PathBuf, BundleContents, File, BTreeMap<String, u64>),
-    /// A folder: the bundle's contents, and a map from each blob's digest to its local path.
-    Folder(BundleContents, BTreeMap<String, PathBuf>),
+    /// A folder: the bundle's contents, the local path of each blob, and the BLAKE3 of each long one that the command has hashed.
+    Folder(BundleContents, BTreeMap<String, PathBuf>, BTreeMap<String, Blake3>),
 }
 
 impl BundleSource {
-    /// The number of bytes that will be sent, if known.
-    pub(super) fn len(&self) -> Option<u64> {
+    /// The bundle's metadata, unless it is a stream.
+    pub(super) fn contents(&self) -> Option<&BundleContents> {
         match self {
             Self::Stream(..) => None,
-            Self::Archive(_, contents, ..) | Self::Folder(contents, _) => {
-                Some(contents.archive_len())
-            }
+            Self::Archive(_, contents, ..) | Self::Folder(contents, ..) => Some(contents),
         }
+    }
+
+    pub(super) fn has_seals(&self) -> bool {
+        matches!(self, Self::Folder(.., hashes) if !hashes.is_empty())
+    }
+
+    /// Seals the blob `hex`, if the command has computed that digest itself and may read the node's key.
+    pub(super) fn seal(&self, hex: &str, key_path: &str) -> Option<Vec<u8>> {
+        let Self::Folder(.., hashes) = self else { return None };
+        let hash = hashes.get(hex)?;
+        let mut key = SealKey::default();
+        sys::read_shared_secret(key_path, &mut key.0).ok()?;
+        Some(key.seal(hex, hash))
+    }
+
+    /// Opens the file that holds the blob `hex`. Returns it with its path and the blob's offset.
+    pub(super) fn open_blob(&self, hex: &str) -> Result<(&Path, File, u64), SourceError> {
+        let found = match self {
+            Self::Stream(..) => None,
+            Self::Archive(path, _, file, offsets) => {
+                offsets.get(hex).map(|offset| (path, file.try_clone(), *offset))
+            }
+            Self::Folder(_, paths, _) => paths.get(hex).map(|path| (path, File::open(path), 0)),
+        };
+        let (path, file, offset) = found.ok_or(BundleError::Truncated)?;
+        Ok((path, file.map_err(read_error_for(path))?, offset))
     }
 
     /// Sends the bundle through `sender`, in the order in which `export` writes it. Returns `Ok` early if the node stops reading.
@@ -68,23 +95,17 @@ impl BundleSource {
             Self::Stream(path, mut input) => {
                 copy(&mut input, u64::MAX, sender).map(drop).map_err(read_error_for(&path))
             }
-            Self::Archive(path, contents, file, offsets) => send_all(&contents, sender, |hex| {
-                let position = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Truncated)?);
-                let file = file.try_clone().and_then(|mut file| file.seek(position).map(|_| file));
-                Ok((&path, file.map_err(read_error_for(&path))?))
-            }),
-            Self::Folder(contents, paths) => send_all(&contents, sender, |hex| {
-                let path = paths.get(hex).ok_or(BundleError::Truncated)?;
-                Ok((path, File::open(path).map_err(read_error_for(path))?))
-            }),
+            Self::Archive(_, ref contents, ..) | Self::Folder(ref contents, ..) => {
+                send_all(&self, contents, sender)
+            }
         }
     }
 }
 
-fn send_all<'a>(
+fn send_all(
+    source: &BundleSource,
     contents: &BundleContents,
     sender: &Sender<Bytes>,
-    open_blob: impl Fn(&str) -> Result<(&'a PathBuf, File), SourceError>,
 ) -> Result<(), SourceError> {
     let mut framing = contents.head();
     for blob in &contents.blobs {
@@ -95,11 +116,12 @@ fn send_all<'a>(
         {
             return Ok(());
         }
-        let (path, mut file) = open_blob(&blob.hex)?;
+        let (path, mut file, offset) = source.open_blob(&blob.hex)?;
+        file.seek(SeekFrom::Start(offset)).map_err(read_error_for(path))?;
         if copy(&mut file, blob.len, sender).map_err(read_error_for(path))? != blob.len
             && !sender.is_closed()
         {
-            return Err(SourceError::Changed(path.clone()));
+            return Err(SourceError::Changed(path.to_owned()));
         }
     }
     framing.extend(END_OF_ARCHIVE);
