@@ -504,6 +504,9 @@ fn finish_recovery(
         (has_dropped_entries || !was_clean_shutdown).then(OrphanSearch::default);
     space_map.count_recovered(&index);
     if let Some(search) = &mut orphan_search {
+        search
+            .parts
+            .reserve(usize::try_from(index.len() - index.client_object_count()).unwrap_or(0));
         for (hash, location) in index.entries() {
             match location.role() {
                 ExtentRole::Divided => search.records.push((hash, location)),
