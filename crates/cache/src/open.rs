@@ -15,6 +15,7 @@ use crate::device::file::{self, FileAccess};
 use crate::device::size::{clamp_to_max_size, share_of_space};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
+use crate::durable::journal::ResumePoint;
 use crate::durable::queue::Committer;
 use crate::durable::recover::{RecoveredPurges, RecoveredState, recover};
 use crate::engine::Engine;
@@ -323,11 +324,17 @@ fn build_pin_table(map: &SpaceMap, regions: u32) -> PinTable {
     pins
 }
 
-/// Overwrites both checkpoint slots, so that no later recovery can start from before a gap in the journal.
-fn checkpoint_past_gap(engine: &Engine) -> Result<(), CacheError> {
-    for _ in 0..2 {
-        checkpoint::write(&engine.durable)
-            .map_err(|source| engine.disk.io_error("writing a checkpoint", source))?;
+/// Overwrites both checkpoint slots if a later recovery could otherwise start before a gap in the journal, or depend on a single copy.
+fn mend_metadata(engine: &Engine, resume_point: &ResumePoint) -> Result<(), CacheError> {
+    let write_both = || (0..2).try_for_each(|_| checkpoint::write(&engine.durable));
+    if resume_point.has_gap {
+        write_both().map_err(|source| engine.disk.io_error("writing a checkpoint", source))?;
+    } else if resume_point.lacks_copy {
+        let path = engine.disk.path.display();
+        tracing::info!(%path, "a crash or a disk fault has damaged one copy of the index; writing it anew");
+        if let Err(error) = write_both() {
+            tracing::warn!(%path, %error, "the second copy of the index cannot be written; check the disk and its free space");
+        }
     }
     Ok(())
 }
@@ -417,9 +424,7 @@ fn assemble(
     let keys = key_index_for(&catalog, recovered.key_write_count);
     let durable = DurableState::new(disk, catalog, committer, keys);
     let engine = Engine::new(writes, durable)?;
-    if recovered.resume_point.has_gap {
-        checkpoint_past_gap(&engine)?;
-    }
+    mend_metadata(&engine, &recovered.resume_point)?;
     let info = CacheInfo {
         engine: engine.disk.io.name(),
         direct,

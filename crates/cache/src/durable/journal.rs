@@ -21,9 +21,11 @@ pub(crate) struct ResumePoint {
     pub(crate) replay_start: u64,
     /// The number of the newest checkpoint.
     pub(crate) checkpoint_number: u64,
-    /// Whether the existing journal cannot simply be continued, for example because an interrupted write left stray blocks after its end,
-    /// or because some metadata has only one intact copy. If so, both checkpoints must be rewritten before the next journal write.
+    /// Whether the existing journal cannot simply be continued, for example because an interrupted write left stray blocks after its end.
+    /// If so, both checkpoints must be rewritten before the next journal write.
     pub(crate) has_gap: bool,
+    /// Whether the older checkpoint or a copy of a journal block is damaged. New checkpoints mend that, but the cache works without them.
+    pub(crate) lacks_copy: bool,
     /// Whether changes may be missing in the middle of the journal, so that no entry of the index can be trusted.
     pub(crate) has_lost_changes: bool,
 }
@@ -176,6 +178,7 @@ mod tests {
             replay_start: head,
             checkpoint_number: 2,
             has_gap: false,
+            lacks_copy: false,
             has_lost_changes: false,
         };
         Journal::new(1, &resume)

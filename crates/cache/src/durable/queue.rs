@@ -200,6 +200,7 @@ mod tests {
             replay_start: 1,
             checkpoint_number: 1,
             has_gap: false,
+            lacks_copy: false,
             has_lost_changes: false,
         };
         let (committer, queue) = Committer::new(1, &resume);

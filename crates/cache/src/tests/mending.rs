@@ -1,4 +1,5 @@
 //! A start mends each damaged copy of the metadata, so that the other copy may fail afterwards.
+use super::disk::{Fault, FaultEffect};
 use super::medium::Crash;
 use super::world::World;
 use crate::durable::checkpoint;
@@ -69,14 +70,14 @@ fn the_older_checkpoint_is_mended() {
 
 #[test]
 fn a_crash_during_the_mending_leaves_an_intact_checkpoint() {
-    for share in 1..8 {
+    for (crash, share) in (1..8).flat_map(|share| [(Crash::Kill, share), (Crash::Power, share)]) {
         let mut world = world();
         write_checkpoint(&world);
         let newest = write_checkpoint(&world);
         restart_with_damage(&mut world, newest);
-        world.crash(Crash::Kill, share);
+        world.crash(crash, share);
         world.start_without_sorted_keys();
-        assert!(world.read_whole(KEY), "{share}");
+        assert!(world.read_whole(KEY), "{crash:?} at {share}");
     }
 }
 
@@ -88,4 +89,22 @@ fn a_start_with_sound_metadata_writes_no_checkpoint() {
     world.crash(Crash::Kill, 8);
     world.start_without_sorted_keys();
     assert_eq!(world.cache().stats().checkpoints, 0);
+}
+
+#[test]
+fn a_cache_opens_although_its_older_checkpoint_cannot_be_mended() {
+    let mut world = world();
+    let older = write_checkpoint(&world);
+    write_checkpoint(&world);
+    world.crash(Crash::Kill, 8);
+    world.disk.flip(older, 0);
+    world.disk.drop_pages();
+    world.arm(Fault {
+        effect: FaultEffect::WriteError,
+        area: older..older + BLOCK_BYTES,
+        after: 0,
+        times: 9,
+    });
+    world.start_without_sorted_keys();
+    assert!(world.disk.errors() > 0 && world.read_whole(KEY));
 }

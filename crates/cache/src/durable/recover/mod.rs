@@ -100,14 +100,16 @@ pub(crate) fn recover(
                 let oldest_needed_block = oldest_needed_block.unwrap_or(header.journal_start);
                 let mut resume_point =
                     replay(device, layout, header, oldest_needed_block, &mut state, &mut damage)?;
-                // Continue numbering from the newest checkpoint, so that no number is reused. If it is damaged, skip one number, so that the
-                // next checkpoint replaces it and not the only intact one.
+                // Continue numbering from the newest checkpoint, so that no number is reused. If it is damaged, skip one number, so that
+                // the next checkpoint replaces it and not the only intact one.
                 let is_fallback = header.number != headers[0].0.number;
                 resume_point.checkpoint_number = headers[0].0.number + u64::from(is_fallback);
-                resume_point.has_gap |= match headers.get(1) {
-                    Some((older, offset)) => is_fallback || !is_intact(device, older, *offset)?,
-                    None => true,
-                };
+                match headers.get(1).filter(|_| !is_fallback) {
+                    Some((older, offset)) => {
+                        resume_point.lacks_copy |= !is_intact(device, older, *offset)?;
+                    }
+                    None => resume_point.has_gap = true,
+                }
                 if !resume_point.has_lost_changes {
                     let fits = state.index.len() <= table::entries_in(index_memory) / 16 * 15;
                     let should_shrink =
@@ -131,6 +133,7 @@ pub(crate) fn recover(
         replay_start: 1,
         checkpoint_number,
         has_gap: true,
+        lacks_copy: false,
         has_lost_changes: true,
     };
     let space_map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
@@ -297,7 +300,8 @@ fn replay(
         oldest_needed_block,
         replay_start: checkpoint.journal_start,
         checkpoint_number: checkpoint.number,
-        has_gap: next_block != seq || lacks_copy,
+        has_gap: next_block != seq,
+        lacks_copy,
         has_lost_changes,
     })
 }
