@@ -18,11 +18,13 @@ const MAX_FAILURES: usize = 1024;
 pub(crate) struct HiddenFailures(BoundedTable<Option<String>, MAX_FAILURES>);
 
 impl HiddenFailures {
-    /// Remembers the response to a mirror's step for `warm`, if it is a failure.
+    /// Remembers the response to a mirror's step for `warm`, if it is a failure. A member's 504 to the search for a substitute is only a
+    /// cache miss.
     pub(super) fn note(&self, step: &ProxyRequest, head: &http::response::Parts) {
         if StatusClass::from_status(head.status) == StatusClass::Outage
             && step.is_mirror_step()
             && step.is_warming()
+            && !step.directives().only_if_cached
         {
             let wait_secs = retry_after_secs(&head.headers, now()).unwrap_or(0);
             self.0.insert(step.client_url(), Some(format!("{} {wait_secs}", head.status.as_u16())));
