@@ -46,6 +46,9 @@ impl OriginResponse {
     ) -> Self {
         let (mut head, body) = response.into_parts();
         remove_hop_by_hop(&mut head.headers);
+        if owner.is_some() {
+            shorten_cache_status(&mut head.headers);
+        }
         // Remove the verification header, because it describes the sender's copy. Trust its checksums only if the sender is a cluster
         // member.
         let verified_header =
@@ -109,5 +112,17 @@ impl OriginResponse {
     /// Whether this 304 or 206 may update a cached response. True only if the updated response would be cacheable for `request`.
     pub(crate) fn may_update(&self, request: &ProxyRequest, head: &Stored) -> bool {
         !self.has_connection_auth() && request.may_store(&self.updated_head(request, head))
+    }
+}
+
+/// In an outage, a member stores the owner's stale response, and a replication pass copies it back. Each such round adds a line.
+fn shorten_cache_status(headers: &mut http::HeaderMap) {
+    const MAX_LINES: usize = 6;
+    let lines = headers.get_all(CACHE_STATUS);
+    let surplus = lines.iter().count().saturating_sub(MAX_LINES);
+    if surplus > 0 {
+        let latest: http::HeaderMap =
+            lines.iter().skip(surplus).map(|line| (CACHE_STATUS, line.clone())).collect();
+        headers.extend(latest);
     }
 }
