@@ -85,6 +85,11 @@ impl PageWriter {
         self.has_failed |= !excerpt.is_some_and(|text| self.page.read(&text, &self.edits.base_url));
     }
 
+    /// Whether a source was unusable, so that no page will be made.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     /// Returns the links of the recorded files for which the sources state other digests.
     pub fn republished_links(&self) -> Vec<&str> {
         let mut republished = Vec::new();

@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::coding;
+use super::fields::is_html;
 use super::tables::TableCache;
 use crate::cache::kept::REPUBLISHED;
 use crate::cache::response::{ProxyBody, ProxyResponse};
@@ -223,6 +224,7 @@ async fn write_page(
     let mut pass = PagePass { writer, purpose, links: String::new(), has_signed_links: false };
     let mut versions = Vec::new();
     for source in sources {
+        let is_web_page = is_html(source.response.head.headers()) == Some(true);
         let version;
         (pass, version) = source.read(pass, PagePass::push).await?;
         versions.push(version);
@@ -231,6 +233,10 @@ async fn write_page(
             pass
         });
         pass = task.await.ok_or_log("a page cannot be parsed")?;
+        // A maintenance page counts as a broken source, so that it does not hide the recorded versions.
+        if is_web_page && pass.writer.has_failed() {
+            return None;
+        }
     }
     let PagePass { writer, mut links, has_signed_links, .. } = pass;
     links.shrink_to_fit();

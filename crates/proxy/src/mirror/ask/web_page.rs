@@ -1,13 +1,14 @@
 //! Treats a maintenance or login page that arrives in place of kept content as an outage.
-use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::StorageForm;
+use straightway_mirrors::{FreshnessClass, StorageForm};
 
 use super::MirrorFetch;
+use crate::mirror::fields::{HTML, is_html};
 use crate::mirror::index::IndexReadError;
+use crate::mirror::reader::MirrorReader;
+use crate::mirror::recorded::RecordReader;
 
-const HTML: &str = "text/html";
 /// Maximum number of a URL's keys that are searched for its media type.
 const MAX_KEYS: usize = 32;
 
@@ -43,26 +44,31 @@ impl MirrorFetch<'_> {
         {
             return true;
         }
+        // A branch or a later page of a list may lead to a kept commit without naming it.
+        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
+        if self.preset.is_hub()
+            && let Some(records) =
+                RecordReader::load(reader, &self.mirror_request.located.place).await
+            && records.all().iter().any(|record| record.is_kept)
+        {
+            return true;
+        }
         let store = self.mirrors.store.uncounted();
         let stem = self.mirror_request.key();
         if !store.is_kept_anywhere(stem) {
             return false;
         }
+        // An immutable file misses no update, so it may also lack a media type.
+        let is_immutable = self.mirror_request.class() == FreshnessClass::Immutable;
         let other_keys = store.sorted_keys(&format!("{stem}#"), MAX_KEYS).await;
         for key in [stem.to_owned()].into_iter().chain(other_keys) {
             if let Ok(Some(stored)) = store.reopen(&key).await
                 && stored.head.status() == StatusCode::OK
-                && is_html(stored.head.headers()) == Some(false)
+                && is_html(stored.head.headers()).map_or(is_immutable, |is_page| !is_page)
             {
                 return true;
             }
         }
         false
     }
-}
-
-/// Returns `None` if the response states no media type.
-fn is_html(headers: &HeaderMap) -> Option<bool> {
-    let media_type = headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?;
-    Some(media_type.trim().eq_ignore_ascii_case(HTML))
 }

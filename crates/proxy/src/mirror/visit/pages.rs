@@ -25,6 +25,7 @@ use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
+use crate::mirror::fields::is_html;
 use crate::mirror::made_pages::{
     MadePage, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
@@ -93,7 +94,13 @@ impl MirrorHandler<'_> {
             Some(PagePlan { lists_all_files, ..plan })
         });
         let plan = results.plans.get_or_compute(&key, reuse_policy, make_plan).await?;
-        let page = self.made_page(&records, &plan).boxed().await?;
+        let Some(page) = self.made_page(&records, &plan).boxed().await else {
+            // An unusable web page is an outage, unless a gateway may have refused a login with it.
+            if is_html(headers) != Some(true) || self.mirror_request.credentials.is_some() {
+                return None;
+            }
+            return Some(self.mark_as_substitute(self.recorded_page(&records).boxed().await?));
+        };
         let Some(page) = page.response.clone() else {
             results
                 .unmodified_pages
