@@ -40,10 +40,12 @@ mod scenario;
 mod site;
 mod strays;
 mod tags;
+mod transfers;
 mod updates;
 mod upkeep;
 mod verify;
 mod world;
+mod wrong_answers;
 
 use std::time::{Duration, Instant};
 
@@ -202,6 +204,17 @@ fn a_keep_waits_wherever_the_quota_runs_out() {
             passes(Setup { is_offline: false, network, ..offline_site(members) }, steps);
         }
     }
+}
+
+#[test]
+fn a_member_waits_for_the_quota_although_an_import_can_answer() {
+    let model = Repository::Model;
+    let steps = vec![
+        Step::Run(0, Command::Import(model.version(1), Some(HoldTime::Forever))),
+        Step::MoveTag(model.version(2)),
+        Step::ExhaustQuota(1, Target::Tag(model), Quota { requests: 0, is_stated: false }),
+    ];
+    passes(Setup { is_offline: false, ..offline_site(3) }, steps);
 }
 
 #[test]

@@ -74,8 +74,8 @@ fn a_repair_after_a_wiped_stretch_only_replaces_lost_files() {
 
 #[test]
 fn either_copy_of_the_metadata_is_enough_and_health_reports_the_loss_of_both() {
-    let wipes = (0..rounds(1, 2))
-        .flat_map(|copy| Metadata::ALL.map(|metadata| Step::WipeCopy(0, metadata, copy)));
+    let wipes =
+        (0..2).flat_map(|copy| Metadata::ALL.map(|metadata| Step::WipeCopy(0, metadata, copy)));
     with_own_model(online_node(), wipes.chain([Step::LoseIndex(0)]));
 }
 

@@ -6,6 +6,8 @@ mod machines;
 mod metadata;
 mod quota;
 mod settings;
+mod transfers;
+mod wrong_answers;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -24,6 +26,7 @@ use crate::oracle::judge::{Invariant, Violation, judge};
 use crate::oracle::model::Model;
 use crate::oracle::observe::{Observation, Wanted};
 use crate::oracle::printed_tags::{judge_printed_tags, kept_tags};
+use crate::scenario::transfer::TransferWay;
 use crate::scenario::{Activation, CatchUp, Command, Scenario, Step, Variety};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Tag, Version};
@@ -51,8 +54,7 @@ pub(crate) struct Run {
     /// The tags that the last command has printed. `None`: it has failed, or was left out.
     printed_tags: Option<TagChanges>,
     backup: Option<Backup>,
-    /// The copy of a journal that a step has zeroed.
-    wiped_journal: Option<usize>,
+    way: TransferWay,
     /// Whether the site may have stored files for another URL than a joining node has.
     has_had_new_url: bool,
     /// The number of a machine that is never absent or removed.
@@ -99,7 +101,7 @@ pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
         kept_tags: Vec::new(),
         printed_tags: None,
         backup: None,
-        wiped_journal: None,
+        way: TransferWay::default(),
         has_had_new_url: false,
         needed_machine: needed_machine(scenario),
         turn: 0,
@@ -132,12 +134,16 @@ impl Run {
             Step::Run(..)
                 | Step::Interrupt(..)
                 | Step::Wait(_)
+                | Step::Use(_)
                 | Step::Return(_)
                 | Step::MoveTag(_)
                 | Step::ExhaustQuota(..)
         );
         self.act(step)?;
         network.is_slow.store(false, Ordering::Relaxed);
+        if matches!(step, Step::Use(_)) {
+            return Ok(());
+        }
         *network.next_fate.lock() = Fate::Delivered;
         let may_free_name = step.commands().len() > 1 || matches!(step, Step::Join(_));
         if !had_own_name || may_free_name || !self.has_own_name() {
@@ -179,6 +185,10 @@ impl Run {
         self.models.iter().all(Model::has_own_name)
     }
 
+    fn is_safe(&self, version: Version) -> bool {
+        self.models.iter().all(|model| model.is_safe(version, now_ms(), &self.site.absent()))
+    }
+
     fn act(&mut self, step: Step) -> Result<(), Violation> {
         let site = &mut self.site;
         match step {
@@ -192,6 +202,9 @@ impl Run {
             }
             Step::RefuseRebuilt(pick, version) => self.refuse_rebuilt(pick, version)?,
             Step::Rehearse(pick, version) => self.rehearse(pick, version)?,
+            Step::Use(way) => self.way = way,
+            Step::ImportFlawed(pick, version, flaw) => self.import_flawed(pick, version, flaw)?,
+            Step::ImportTwice(pick, version) => self.import_twice(pick, version)?,
             Step::TryBackup(pick) => self.try_backup(pick)?,
             Step::Edit(setting, activation) => self.edit(setting, activation)?,
             Step::Wait(time) => site.timeline.pass(time),
@@ -235,6 +248,10 @@ impl Run {
                 site.service.state().withdrawn.insert(version);
                 site.timeline.pass(2 * NAME_LIFETIME);
             }
+            Step::Republish(version, rebuild, reaction) => {
+                self.republish(version, rebuild, reaction)?
+            }
+            Step::Maintenance(pick, reaction) => self.maintain_service(pick, reaction)?,
             Step::Revoke(pick) => self.revoke(pick),
             Step::NewUrl => {
                 self.has_had_new_url = true;
@@ -284,6 +301,7 @@ impl Run {
 
     fn observe(&mut self) -> Result<Observation, Violation> {
         self.turn += 1;
+        self.share_way();
         Observation::of(&self.site, &self.wanted(), self.turn)
             .ok_or_else(|| Invariant::Sound.broken("a request does not end"))
     }

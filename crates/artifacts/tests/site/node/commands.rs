@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use serde_json::{Value, json};
+use straightway_artifacts::bundle::BlobSource;
 use straightway_artifacts::commands::{
     ExportRequest, ImportPurpose, ImportRequest, PruneReport, PruneRequest, VerifyProgress,
     VerifyReport,
@@ -29,16 +30,15 @@ use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::mpsc;
 
+use super::blobs::{arriving, chunks};
 use super::http::status;
 use super::routes::NODE_HOST;
 use super::start::Node;
 use crate::cluster::link::COPIES;
+use crate::scenario::transfer::Medium;
 use crate::scenario::{Command, HoldTime, Target};
 use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::service::OPERATOR_LOGIN;
-
-/// A bundle arrives in pieces of this length.
-const CHUNK_BYTES: usize = 64 << 10;
 
 static OPERATOR: LazyLock<BundleOperator> =
     LazyLock::new(|| BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() });
@@ -88,21 +88,25 @@ impl Node {
     pub(crate) async fn run(self: Arc<Self>, command: Command, bundle: Option<Bytes>) -> Outcome {
         let nothing_kept = |()| Vec::new();
         *self.printed_tags.lock() = TagChanges::default();
-        let input = || chunks(bundle.as_ref().expect("a bundle"));
+        let import = |request: ImportRequest<'static>| {
+            let bundle = bundle.as_ref().expect("a bundle");
+            let source = self.transfers.lock().source_for(bundle);
+            self.import(chunks(bundle), source, request)
+        };
         let result = match command {
             Command::Import(_, time) | Command::Update(_, time) => {
-                self.import(input(), import_request(time)).await
+                import(import_request(time)).await
             }
             Command::UpdateKept(_) | Command::ImportStable(_) | Command::UpdateStable(_) => {
-                self.import(input(), import_request(Some(HoldTime::Forever))).await
+                import(import_request(Some(HoldTime::Forever))).await
             }
             Command::DryRun(_) => {
                 let request = import_request(Some(HoldTime::Forever));
-                self.import(input(), ImportRequest { is_dry_run: true, ..request }).await
+                import(ImportRequest { is_dry_run: true, ..request }).await
             }
             Command::Repair(_) => {
                 let purpose = ImportPurpose::Repair;
-                self.import(input(), ImportRequest { purpose, ..import_request(None) }).await
+                import(ImportRequest { purpose, ..import_request(None) }).await
             }
             Command::Tag(version, tag) => self.tag(version, tag).await.map(nothing_kept),
             Command::RemoveStable(version) => {
@@ -196,19 +200,17 @@ impl Node {
     ) -> CommandResult<Vec<KeepSummary>> {
         let half = chunks(&bundle.split_to(bundle.len() / 2));
         let rest = stream::once(pause).flat_map(move |()| chunks(&bundle));
-        self.import(half.chain(rest), import_request(Some(HoldTime::Forever))).await
+        self.import(half.chain(rest), None, import_request(Some(HoldTime::Forever))).await
     }
 
     async fn import(
         &self,
         chunks: impl Stream<Item = Bytes> + Send,
+        source: Option<Arc<dyn BlobSource>>,
         request: ImportRequest<'static>,
     ) -> CommandResult<Vec<KeepSummary>> {
-        let arriving = chunks.then(|chunk| async {
-            tokio::task::yield_now().await;
-            Ok(chunk)
-        });
-        let (report, kept) = self.artifacts.import(&self.proxy, request, arriving.boxed()).await?;
+        let (report, kept) =
+            self.artifacts.import_from(&self.proxy, request, arriving(chunks), source).await?;
         *self.printed_tags.lock() = report.tags;
         Ok(kept.keeps)
     }
@@ -342,18 +344,27 @@ impl Node {
         }
     }
 
-    pub(crate) async fn export_as(&self, request: ExportRequest) -> CommandResult<Bundle> {
+    pub(crate) async fn export_as(&self, mut request: ExportRequest) -> CommandResult<Bundle> {
+        let way = self.transfers.lock().way;
+        request.verify |= way.verifies_exports;
+        let tasks = if way.medium == Medium::Pipe { 1 } else { 3 };
         let bundle = self.artifacts.export(&self.proxy, &OPERATOR, request).await?.bundle;
         let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
         let versions =
             bundle.records().iter().filter_map(|record| Version::named(&record.name())).collect();
         let (sender, mut receiver) = mpsc::channel(4);
         let pieces = stream::poll_fn(|context| receiver.poll_recv(context)).collect::<Vec<_>>();
-        let (written, mut pieces) = tokio::join!(bundle.write_pieces(3, sender), pieces);
+        let (written, mut pieces) = tokio::join!(bundle.write_pieces(tasks, sender), pieces);
         written?;
-        pieces.sort_by_key(|(offset, _)| *offset);
-        let pieces: Vec<_> = pieces.into_iter().map(|(_, bytes)| bytes).collect();
-        Ok(Bundle { bytes: pieces.concat().into(), files, versions })
+        if tasks > 1 {
+            pieces.sort_by_key(|(offset, piece)| (*offset, piece.len()));
+        }
+        let mut bytes = Vec::new();
+        for (offset, piece) in pieces {
+            assert_eq!(offset, bytes.len() as u64, "the pieces of a bundle do not join");
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(Bundle { bytes: bytes.into(), files, versions })
     }
 }
 
@@ -367,11 +378,6 @@ fn import_request(time: Option<HoldTime>) -> ImportRequest<'static> {
         purpose: ImportPurpose::Publish,
         is_dry_run: false,
     }
-}
-
-fn chunks(bundle: &Bytes) -> impl Stream<Item = Bytes> + use<> {
-    let chunks = bundle.chunks(CHUNK_BYTES).map(|chunk| bundle.slice_ref(chunk));
-    stream::iter(chunks.collect::<Vec<_>>())
 }
 
 fn keep_time(time: HoldTime) -> KeepDuration {

@@ -1,4 +1,5 @@
 //! A node as the program puts it together, from the real cache, proxy and artifacts. No other folder knows their API.
+pub(crate) mod blobs;
 pub(crate) mod commands;
 mod history;
 mod http;

@@ -13,7 +13,7 @@ use crate::scenario::setting::Setting;
 use crate::world::service::{NPM_PATH, ROUTE_LOGIN};
 
 /// The host by which clients know every member.
-pub(super) const NODE_HOST: &str = "node.test";
+pub(crate) const NODE_HOST: &str = "node.test";
 /// How long a mirror uses a name without asking the service.
 pub(crate) const NAME_LIFETIME: Duration = Duration::from_secs(4);
 

@@ -13,6 +13,7 @@ use straightway_cache::{Disks, IoMode, RawDiskCache};
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{MissedPurgeCause, OriginClient, Proxy, ResponseStore, Routes, tls_config};
 
+use super::blobs::Transfers;
 use super::routes::MirrorSettings;
 use crate::cluster::link::{Network, SimulatedLink};
 use crate::cluster::log::Log;
@@ -53,6 +54,7 @@ pub(crate) struct Node {
     pub(super) link: Option<Arc<dyn ClusterLink>>,
     /// The tags that the last command has printed.
     pub(crate) printed_tags: Mutex<TagChanges>,
+    pub(crate) transfers: Mutex<Transfers>,
 }
 
 impl Node {
@@ -81,6 +83,7 @@ impl Node {
             disks: storage.disks,
             link,
             printed_tags: Mutex::default(),
+            transfers: Mutex::default(),
         };
         node.artifacts.set_proxy(&node.proxy);
         node.set_mirrors(&settings.mirrors);

@@ -96,6 +96,14 @@ impl Node {
         response.into_body().try_next().await.expect("a page").expect("a buffer")
     }
 
+    /// The number of `Cache-Status` lines that a client gets with the document of the package.
+    pub(crate) async fn status_lines_of_page(&self) -> usize {
+        let parts = self.client_request(Repository::Package, &Repository::Package.tag_path(), None);
+        let (head, body) = self.get_as_client(parts).await.expect("a route").into_parts();
+        body.try_collect::<Vec<_>>().await.expect("a page");
+        head.headers.get_all("cache-status").iter().count()
+    }
+
     /// Whether the thread would answer such a download without a lookup.
     pub(crate) fn remembers(
         &self,

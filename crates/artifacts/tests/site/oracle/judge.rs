@@ -168,6 +168,8 @@ pub(crate) fn stays_served(before: &Observation, now: &Observation) -> Result<()
 
 /// What holds at every moment, also at members that are cut off.
 fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
+    Invariant::Sound
+        .demand(!seen.operator.exports_wrong_bytes, format_args!("an export has wrong bytes"))?;
     let is_own = model.has_own_name();
     for (machine, view) in &seen.clients {
         for (version, downloads) in &view.downloads {

@@ -9,3 +9,4 @@ pub(crate) mod judge;
 pub(crate) mod model;
 pub(crate) mod observe;
 pub(crate) mod printed_tags;
+pub(crate) mod wrong_answers;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
+use crate::node::blobs::blobs_in;
 use crate::node::start::Node;
 use crate::node::views::{KeepHealth, ListedVersion};
 use crate::site::{Site, TASK_LIMIT};
-use crate::world::catalog::{Repository, Tag, Version};
-use crate::world::service::{GUEST_LOGIN, NAMESAKE_BYTES, OPERATOR_LOGIN};
+use crate::world::catalog::{Repository, Tag, Version, sha256};
+use crate::world::service::{GUEST_LOGIN, NAMESAKE_BYTES, OPERATOR_LOGIN, integrity};
 use crate::world::wall_clock::now_ms;
 
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub(crate) struct ClientView {
     pub(super) tags: BTreeMap<Repository, Version>,
     /// The same for the stable tag, if the scenario uses it.
     stable_tags: BTreeMap<Repository, Version>,
-    /// The packages that their page lists, and the served models that have their lists of files.
+    /// The packages that their page lists with the right digest, and the served models that have their lists of files.
     listed: BTreeSet<Version>,
     /// Whether the striped file is cut off if it is asked for by its branch. Without a name there, it is read from the caches alone.
     pub(super) cuts_striped_file: bool,
@@ -67,6 +68,8 @@ pub(super) struct OperatorView {
     pub(super) rows: Option<BTreeMap<Version, ListedVersion>>,
     /// The outcome of the export of one version that `ls` shows as kept.
     pub(super) export: Option<(Version, Result<(), String>)>,
+    /// Whether a blob of that export contradicts its digest.
+    pub(super) exports_wrong_bytes: bool,
     pub(super) health: KeepHealth,
 }
 
@@ -211,9 +214,26 @@ pub(crate) async fn client_view(node: Arc<Node>, wanted: Wanted) -> ClientView {
     }
 }
 
+/// The view of a client that names a version exactly, and so makes the node fetch no other one.
+pub(crate) async fn pinned_view(node: Arc<Node>, version: Version) -> ClientView {
+    let repository = version.repository;
+    let login = (repository == Repository::Gated).then_some(OPERATOR_LOGIN);
+    let mut view = ClientView::default();
+    if repository == Repository::Package {
+        let page = node.download(repository, &repository.tag_path(), login).await;
+        view.listed = listed_in(&page.unwrap_or_default());
+    } else if repository != Repository::Image && node.lists_files(version, login).await {
+        view.listed.insert(version);
+    }
+    view.downloads.insert(version, download(&node, version, login).await);
+    view
+}
+
 fn listed_in(page: &[u8]) -> BTreeSet<Version> {
     let page: serde_json::Value = serde_json::from_slice(page).unwrap_or_default();
-    let is_listed = |version: &Version| page["versions"][version.revision()].is_object();
+    let is_listed = |version: &Version| {
+        page["versions"][version.revision()]["dist"]["integrity"] == integrity(&version.files()[0])
+    };
     Repository::Package.versions().filter(is_listed).collect()
 }
 
@@ -236,9 +256,14 @@ async fn operator_view(node: Arc<Node>, versions: BTreeSet<Version>, turn: usize
         lists.ok().map(|lists| lists.into_iter().flatten().collect());
     let kept: Vec<_> = rows.iter().flatten().filter(|(_, row)| row.is_kept).collect();
     let mut export = None;
+    let mut exports_wrong_bytes = false;
     if let Some((version, _)) = kept.get(turn % kept.len().max(1)) {
         let bundle = node.export(version.name(), BTreeSet::new()).await;
+        exports_wrong_bytes = bundle
+            .iter()
+            .flat_map(|bundle| blobs_in(&bundle.bytes))
+            .any(|(digest, bytes)| sha256(&bytes) != digest);
         export = Some((**version, bundle.map(drop).map_err(|error| error.to_string())));
     }
-    OperatorView { rows, export, health: node.health() }
+    OperatorView { rows, export, exports_wrong_bytes, health: node.health() }
 }

@@ -74,6 +74,7 @@ impl Run {
         let mut machine = Machine::new(0, ROOMY_CACHE_BYTES);
         let mirrors = MirrorSettings { is_offline: true, edits: BTreeSet::new(), ..site.mirrors() };
         machine.start(&site.timeline, mirrors)?;
+        machine.node().expect("a running node").transfers.lock().way = self.way;
         let import = Command::Import(bundle.versions[0], Some(HoldTime::Forever));
         let outcome = site.finish(machine.spawn(|node| node.run(import, Some(bundle.bytes))));
         let restored = site.finish(machine.spawn(|node| client_view(node, self.wanted())));

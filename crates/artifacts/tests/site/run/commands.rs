@@ -11,6 +11,7 @@ use crate::node::routes::NAME_LIFETIME;
 use crate::oracle::export::judge_export;
 use crate::oracle::judge::{Invariant, Violation};
 use crate::oracle::model::{EndedCommand, Model};
+use crate::scenario::transfer::Medium;
 use crate::scenario::{Command, HoldTime, Interruption, Pick, Step};
 use crate::site::TASK_LIMIT;
 use crate::world::catalog::{File, Repository, Tag, Version};
@@ -96,9 +97,7 @@ impl Run {
             version.repository != Repository::Own && !service.withdrawn.contains(version)
         };
         let absent = self.site.absent();
-        let is_safe = |version: Version| {
-            self.models.iter().all(|model| model.is_safe(version, now_ms(), &absent))
-        };
+        let is_safe = |version| self.is_safe(version);
         let has_all = match command {
             Command::Import(..)
             | Command::ImportStable(_)
@@ -191,6 +190,7 @@ impl Run {
             versions.retain(|version| self.site.service.state().may_have_tagged(*version));
             self.change_models(|model| model.note_services_tag(&versions));
         }
+        self.share_way();
         let began_ms = now_ms();
         let network = self.site.network.clone();
         let task = self.site.machines[self.site.pick_present(pick)].spawn(|node| async move {
@@ -288,14 +288,17 @@ impl Run {
 
     /// The models stay as they are, because the import must have no effect.
     pub(super) fn refuse_rebuilt(&self, pick: Pick, version: Version) -> Result<(), Violation> {
-        if !self.models.iter().all(|model| model.is_safe(version, now_ms(), &self.site.absent())) {
+        if !self.is_safe(version) {
             return Ok(());
         }
         let mut bundle = bundles::rebuilt_package(version);
         bundle.truncate(bundle.len() - 1);
         for time in [Some(HoldTime::Forever), None] {
-            let importing = self.site.machines[self.site.pick_present(pick)]
-                .spawn(|node| node.run(Command::Import(version, time), Some(bundle.clone())));
+            let importing = self.site.machines[self.site.pick_present(pick)].spawn(|node| {
+                // With a file, the command finds the cut before the node gets anything.
+                node.transfers.lock().way.medium = Medium::Pipe;
+                node.run(Command::Import(version, time), Some(bundle.clone()))
+            });
             let outcome = self.site.finish(importing);
             if !matches!(&outcome, Some(Outcome::Failed(reason)) if reason.contains("is cut off")) {
                 return Err(Invariant::Sound.broken(format_args!("a cut bundle gives {outcome:?}")));

@@ -29,10 +29,6 @@ impl Run {
         metadata: Metadata,
         copy: usize,
     ) -> Result<(), Violation> {
-        // A start mends superblocks and checkpoints, but the changes in a journal stay in one copy until the next checkpoint.
-        if metadata == Metadata::Journal && *self.wiped_journal.get_or_insert(copy) != copy {
-            return Ok(());
-        }
         let index = self.site.pick_present(pick);
         self.site.kill(index);
         let paths = self.site.machines[index].cache_files();

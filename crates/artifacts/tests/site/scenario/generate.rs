@@ -1,5 +1,7 @@
 //! Makes a scenario from a seed. It has few repositories, so that its steps meet.
 mod routines;
+mod transfers;
+mod wrong_answers;
 
 use std::time::Duration;
 
@@ -19,6 +21,8 @@ const CLUSTER_SIZES: [usize; 12] = [2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5];
 const PRUNING_STREAM: u64 = 0x5eed << 40;
 /// It changes the low bits of the seed too, on which the first choices depend.
 const ROUTINE_STREAM: u64 = 0xd15c_5eed_7a95_b10c;
+const SERVICE_STREAM: u64 = 0x9e37_79b9_7f4a_7c15;
+const TRANSFER_STREAM: u64 = 0xc2b2_ae3d_27d4_eb4f;
 
 struct Generator {
     random: Random,
@@ -47,16 +51,20 @@ pub(crate) fn generate(seed: u64) -> Scenario {
     }
     if generator.below(4) < if is_single { 3 } else { 1 } {
         generator.end_with_routines(&mut scenario);
-        return scenario;
+    } else {
+        generator.random = Random::new(seed ^ PRUNING_STREAM);
+        let pruning = generator.pruning();
+        if pruning.is_empty() {
+            generator.end_with_transfer(&mut scenario.steps);
+        }
+        scenario.steps.extend(pruning);
+        scenario.steps.extend(generator.slip());
+        scenario.steps.extend(generator.low_quota());
     }
-    generator.random = Random::new(seed ^ PRUNING_STREAM);
-    let pruning = generator.pruning();
-    if pruning.is_empty() {
-        generator.end_with_transfer(&mut scenario.steps);
-    }
-    scenario.steps.extend(pruning);
-    scenario.steps.extend(generator.slip());
-    scenario.steps.extend(generator.low_quota());
+    generator.random = Random::new(seed ^ SERVICE_STREAM);
+    generator.add_wrong_answer(&mut scenario.steps);
+    generator.random = Random::new(seed ^ TRANSFER_STREAM);
+    generator.add_transfers(&mut scenario.steps);
     scenario
 }
 

@@ -2,13 +2,15 @@
 pub(crate) mod generate;
 pub(crate) mod setting;
 pub(crate) mod shrink;
+pub(crate) mod transfer;
 
 use std::time::Duration;
 
 use self::setting::Setting;
+use self::transfer::{Flaw, TransferWay};
 use crate::cluster::link::Fate;
 use crate::world::catalog::{Repository, Tag, Version};
-use crate::world::service::{LateAnswer, Quota};
+use crate::world::service::{LateAnswer, Quota, Rebuild};
 
 /// The most members of a site.
 pub(crate) const MAX_MEMBERS: usize = 5;
@@ -61,6 +63,12 @@ pub(crate) enum Step {
     RefuseRebuilt(Pick, Version),
     /// `import --dry-run`, and then the import, which must print the same tags.
     Rehearse(Pick, Version),
+    /// All later imports and exports take this way.
+    Use(TransferWay),
+    /// `import --keep` from a file or a folder, which must fail if it reads the flaw.
+    ImportFlawed(Pick, Version, Flaw),
+    /// `import --keep`, and the same at the next member, which must open no file.
+    ImportTwice(Pick, Version),
     /// A new node imports the bundle of an `export --kept`.
     TryBackup(Pick),
     /// Gives all routes a setting, or takes it away again. An edit that may hide kept versions is undone once health has named them.
@@ -118,12 +126,24 @@ pub(crate) enum Step {
     ExhaustQuota(Pick, Target, Quota),
     MoveTag(Version),
     Withdraw(Version),
+    /// For a while, the service has another build of a kept version's last file, and clients install that version.
+    Republish(Version, Rebuild, Reaction),
+    /// For a while, the service answers with a web page, and the clients of this member ask for the kept versions.
+    Maintenance(Pick, Reaction),
     /// The hub revokes the guest's login, and the guest asks this member for the gated model.
     Revoke(Pick),
     /// The mirrors get another URL of the same service.
     NewUrl,
     /// A member's clock is wrong by some seconds for two minutes, during which it may run a command.
     WrongClock(Pick, i64, Option<Command>),
+}
+
+/// What the operator does while the service gives wrong answers.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Reaction {
+    /// `purge --soft` of everything, after which the node asks the service again.
+    PurgeSoftly(Pick),
+    Run(Pick, Command),
 }
 
 /// How the members get new settings.
@@ -283,10 +303,15 @@ impl Step {
             Self::Interrupt(_, first, _, Interruption::Run(_, second)) => vec![first, second],
             Self::Run(_, command)
             | Self::Interrupt(_, command, ..)
+            | Self::Republish(.., Reaction::Run(_, command))
+            | Self::Maintenance(_, Reaction::Run(_, command))
             | Self::Unmount(_, Some(command))
             | Self::WrongClock(_, _, Some(command)) => vec![command],
             Self::ExhaustQuota(_, target, _) => vec![Command::Warm(target, HoldTime::Forever)],
-            Self::Overtake(_, _, version, _) | Self::Rehearse(_, version) => {
+            Self::Overtake(_, _, version, _)
+            | Self::Rehearse(_, version)
+            | Self::ImportFlawed(_, version, _)
+            | Self::ImportTwice(_, version) => {
                 vec![Command::Import(version, Some(HoldTime::Forever))]
             }
             _ => Vec::new(),

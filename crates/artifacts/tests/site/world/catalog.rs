@@ -46,7 +46,7 @@ pub(crate) enum Tag {
     Stable,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct File {
     /// Its name in a model.
     pub(crate) name: &'static str,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
-use super::catalog::{File, MANIFEST_TYPE, Repository, Version};
+use super::catalog::{File, MANIFEST_TYPE, Repository, Version, sha256};
 use super::wall_clock::simulated;
 
 /// The login with which the operator warms the gated model.
@@ -54,6 +54,38 @@ impl LateAnswer {
     }
 }
 
+/// How a file differs that the service publishes again under its URL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rebuild {
+    Bytes,
+    MediaType,
+    Both,
+}
+
+impl Rebuild {
+    pub(crate) const ALL: [Self; 3] = [Self::Both, Self::Bytes, Self::MediaType];
+}
+
+/// What an outage looks like.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum OutageAnswer {
+    #[default]
+    Unavailable,
+    /// A web page with status 200.
+    MaintenancePage,
+}
+
+impl OutageAnswer {
+    fn reply(self) -> Reply {
+        match self {
+            Self::Unavailable => Reply::status(503),
+            Self::MaintenancePage => {
+                Reply::ok("<html>Back soon</html>").with("content-type: text/html; charset=utf-8")
+            }
+        }
+    }
+}
+
 /// What is left of the service's quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Quota {
@@ -69,8 +101,11 @@ pub(crate) struct ServiceState {
     /// How it answers the downloads of files for now.
     pub(crate) late_answer: Option<LateAnswer>,
     holds: Vec<Hold>,
-    /// Whether it answers with 503, except for the versions that it has withdrawn.
+    /// Whether it sends its `outage_answer`, except for the versions that it has withdrawn.
     pub(crate) is_down: bool,
+    pub(crate) outage_answer: OutageAnswer,
+    /// The path of a file that it has published again.
+    pub(crate) republished: Option<(&'static str, Rebuild)>,
     /// Whether the nodes know it by its second address.
     pub(crate) has_moved: bool,
     /// The number of the version that each default tag names, unless that is 0.
@@ -78,6 +113,8 @@ pub(crate) struct ServiceState {
     pub(crate) withdrawn: BTreeSet<Version>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
     pub(crate) link_query: &'static str,
+    /// The login that downloads of tarballs need.
+    pub(crate) tarball_login: Option<&'static str>,
     pub(crate) is_guest_revoked: bool,
     /// How often it has refused the guest.
     pub(crate) guest_refusals: usize,
@@ -143,7 +180,7 @@ impl ServiceState {
         self.own_name_requests += usize::from(matches!(found, Some((Repository::Own, _))));
         let is_withdrawn = self.withdrawn.iter().any(|version| path.contains(version.revision()));
         let reply = match found {
-            _ if self.is_down && !is_withdrawn => Some(Reply::status(503)),
+            _ if self.is_down && !is_withdrawn => Some(self.outage_answer.reply()),
             None => None,
             Some((Repository::Own, rest)) => Some(namesake(rest)),
             Some((Repository::Image, rest)) => self.registry(asked, rest),
@@ -204,7 +241,7 @@ impl ServiceState {
             "resolve" => {
                 let name = segments.next()?;
                 let file = version.files().iter().find(|file| file.name == name)?;
-                Some(download(asked, file).with(format!("x-repo-commit: {commit}")))
+                Some(self.download(asked, file).with(format!("x-repo-commit: {commit}")))
             }
             _ => None,
         }
@@ -218,19 +255,22 @@ impl ServiceState {
                 .with(format!("docker-content-digest: {}", version.revision()));
             return Some(reply);
         }
-        self.file(Repository::Image, rest).map(|file| download(asked, file))
+        self.file(Repository::Image, rest).map(|file| self.download(asked, file))
     }
 
     fn npm(&self, asked: &Asked, rest: &str) -> Option<Reply> {
         let package = Repository::Package;
         if !rest.is_empty() {
-            return self.file(package, rest).map(|file| download(asked, file));
+            if self.tarball_login.is_some_and(|login| asked.field("authorization") != Some(login)) {
+                return Some(Reply::status(401));
+            }
+            return self.file(package, rest).map(|file| self.download(asked, file));
         }
         let versions = self.published(package).map(|version| {
-            let tarball = &version.files()[0];
+            let tarball = self.present_build(&version.files()[0]);
             let dist = json!({
                 "tarball": format!("http://{}{NPM_PATH}{}{}", asked.field("host").unwrap_or_default(), tarball.path, self.link_query),
-                "integrity": format!("sha512-{}", BASE64.encode(&Sha512::digest(&tarball.bytes))),
+                "integrity": integrity(&tarball),
             });
             let number = version.revision();
             (number, json!({ "name": package.path(), "version": number, "dist": dist }))
@@ -243,9 +283,37 @@ impl ServiceState {
         Some(if self.link_query.is_empty() { page } else { page.with("etag: W/\"signed\"") })
     }
 
+    fn rebuild_of(&self, file: &File) -> Option<Rebuild> {
+        self.republished.filter(|(path, _)| *path == file.path).map(|(_, rebuild)| rebuild)
+    }
+
+    fn present_build(&self, file: &File) -> File {
+        let mut build = file.clone();
+        if matches!(self.rebuild_of(file), Some(Rebuild::Bytes | Rebuild::Both)) {
+            build.bytes = file.bytes.iter().map(|byte| !byte).collect();
+            build.digest = sha256(&build.bytes);
+        }
+        build
+    }
+
+    fn download(&self, asked: &Asked, file: &File) -> Reply {
+        let reply = download(asked, &self.present_build(file));
+        match self.rebuild_of(file) {
+            Some(Rebuild::MediaType | Rebuild::Both) => {
+                reply.with("content-type: application/gzip")
+            }
+            Some(Rebuild::Bytes) | None => reply,
+        }
+    }
+
     fn file(&self, repository: Repository, rest: &str) -> Option<&'static File> {
         self.published(repository).flat_map(Version::files).find(|file| file.path.ends_with(rest))
     }
+}
+
+/// The digest of a tarball, as the page of its package states it.
+pub(crate) fn integrity(tarball: &File) -> String {
+    format!("sha512-{}", BASE64.encode(&Sha512::digest(&tarball.bytes)))
 }
 
 fn namesake(rest: &str) -> Reply {
