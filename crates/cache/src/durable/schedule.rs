@@ -12,6 +12,9 @@ const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// Delay before a failed checkpoint is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// How long a change may be only in the journal, which it does not survive if both copies of its block are damaged.
+const MAX_CHANGE_AGE: Duration = Duration::from_hours(24);
+
 /// Limits checkpoints that only save use counts to about 2 KiB a second on average.
 const ENTRIES_PER_SECOND: u64 = 128;
 
@@ -52,6 +55,7 @@ impl CheckpointSchedule {
         let failed_flushes = Some(*durable.disk.failed_flushes.lock());
         let is_due = journal.is_full()
             || has_grown_enough(new_blocks, durable.disk.layout.journal_blocks, index.len())
+            || new_blocks > 0 && now - self.written_at >= MAX_CHANGE_AGE
             // A failed flush may have lost journal blocks, and a failed checkpoint has overwritten the older one.
             || failed_flushes != self.failed_flushes
             // Only a checkpoint deletes the rules of completed purges.

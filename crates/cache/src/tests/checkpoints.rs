@@ -60,11 +60,19 @@ fn one_store_is_flushed_once_and_causes_no_checkpoint() {
     assert!(cache.world.store_plain("new", 1));
     assert_eq!(cache.writes_after(1), Some(false));
     cache.world.catch_up();
-    assert_eq!(cache.writes_after(10_000), Some(false));
+    assert_eq!(cache.writes_after(23 * 60), Some(false));
     assert!(cache.world.disk.take_events().is_empty());
     cache.world.lose_power(|_| true);
     cache.world.start_without_sorted_keys();
     assert!(cache.world.read_whole("new"));
+}
+
+#[test]
+fn one_store_reaches_a_checkpoint_within_a_day() {
+    let mut cache = ScheduledCache::new();
+    assert!(cache.world.store_plain("new", 1));
+    assert_eq!(cache.writes_after(24 * 60), Some(true));
+    assert_eq!(cache.writes_after(10_000), Some(false));
 }
 
 #[test]
