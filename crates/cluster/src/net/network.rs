@@ -10,7 +10,9 @@ use iroh::endpoint::Connection;
 use raft::prelude::Message;
 use straightway_wire::raft::Lane;
 use straightway_wire::{RequestIds, WireSnapshot};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::task::JoinSet;
 
 use super::accept;
 use super::close::{CLOSE_TIMEOUT, CloseCode};
@@ -286,7 +288,15 @@ impl Network {
         if let Some(connection) = peer_state.bulk_connection() {
             return Ok(connection);
         }
-        let dial_result = dial_with_hello(&self.shared, &peer_state, Lane::Bulk).await;
+        // The runtime that dials a connection also processes all of its packets, so it must not be the caller's.
+        let network = self.shared.clone();
+        let dialled_peer = peer_state.clone();
+        let dial = async move { dial_with_hello(&network, &dialled_peer, Lane::Bulk).await };
+        let mut task = JoinSet::new();
+        task.spawn_on(dial, self.runtime());
+        let Some(Ok(dial_result)) = task.join_next().await else {
+            return Err(unreachable("this node is being stopped".to_owned()));
+        };
         let (connection, mut hello_stream) =
             dial_result.map_err(|failure| unreachable(failure.reason))?;
         // Finish the stream, because it carries only the `Hello` frame. Each transfer opens a stream of its own.
@@ -313,6 +323,11 @@ impl Network {
         .await;
         let permit = permit.map_err(|_| ClusterError::Busy { what: "a member's transfers" })?;
         permit.map_err(|_| unreachable())
+    }
+
+    /// The runtime on which the connections run.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.shared.runtime
     }
 
     /// Returns this node's identity: its cluster, member ID, log ID and boot counter.

@@ -103,7 +103,7 @@ pub(crate) struct NetworkState {
     tasks: Mutex<Option<JoinSet<()>>>,
     /// The runtime on which tasks are spawned. The handle is stored because membership changes spawn tasks from a thread outside the
     /// runtime.
-    runtime: Handle,
+    pub(crate) runtime: Handle,
 }
 
 impl NetworkState {

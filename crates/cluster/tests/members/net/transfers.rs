@@ -451,3 +451,17 @@ async fn a_protocol_violation_ends_only_its_own_transfer() {
     assert!(soon("a chunk", pull.next_chunk()).await.expect("right").is_some());
     assert!(connection.close_reason().is_none(), "the connection goes on");
 }
+
+#[tokio::test]
+async fn a_connection_for_transfers_does_not_run_on_the_thread_that_asked_for_it() {
+    let pair = pair().await;
+    let network = pair.nodes[0].network.clone();
+    let caller = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        // A dial may time out on a busy machine.
+        runtime
+            .block_on(soon("a connection", async { while network.open_bulk(2).await.is_err() {} }));
+        runtime.metrics().num_alive_tasks()
+    });
+    assert_eq!(caller.await.unwrap(), 0);
+}
