@@ -7,6 +7,7 @@ use straightway_cache::{CacheError, Purge};
 use straightway_cluster::ClusterError;
 use straightway_proxy::PeerMember;
 use thiserror::Error;
+use tokio::runtime::Handle;
 
 use super::call::{MemberAnswer, MemberCall};
 
@@ -101,6 +102,11 @@ pub trait ClusterLink: Debug + Send + Sync {
 
     /// Whether another member may have a response stored under `key`. Also returns `true` if a member does not respond in time.
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
+
+    /// The runtime of the connections to other members, on which long answers are cheapest to read.
+    fn runtime(&self) -> Handle {
+        Handle::current()
+    }
 
     /// Sends a request to `member`, which may be the local member. The request is limited to 64 KiB. The response can have any length, and
     /// `timeout` applies to each 64 KiB of the response. After an error, the member may still have executed the request.

@@ -321,6 +321,12 @@ impl Cluster {
         self.0.replicas.transfers.pull_unlogged(member, request).await
     }
 
+    /// The runtime of the connections between members. A [`Pull`] that is read there needs no other thread to be woken.
+    #[doc(hidden)]
+    pub fn runtime(&self) -> &tokio::runtime::Handle {
+        self.0.peers.network.runtime()
+    }
+
     /// Returns `[voters, outgoing voters]`. The second list is empty unless Raft is in a joint configuration.
     #[doc(hidden)]
     pub fn voter_sets(&self) -> [Vec<RaftId>; 2] {

@@ -4,11 +4,10 @@ use std::fmt;
 use bytes::Bytes;
 use ring::digest::Context;
 use straightway_arrival::BackgroundHasher;
-use straightway_buffer::MemoryPool;
-use straightway_wire::CHUNK_BYTES;
+use straightway_buffer::LargeBufferPool;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::parts::TransferFrame;
+use super::parts::{TransferFrame, chunk_pool};
 use super::stream::{
     BodyPiece, BodyReader, PROGRESS_TIMEOUT, TransferReceiver, TransferSender, hash_error,
     new_hasher,
@@ -28,7 +27,7 @@ use crate::store::{ObjectInfo, StoreError};
 #[derive(Debug, Clone)]
 pub struct Transfers {
     network: Network,
-    pool: MemoryPool,
+    pool: LargeBufferPool,
 }
 
 /// Both halves of a transfer's QUIC stream, and its concurrency permit.
@@ -41,7 +40,7 @@ struct TransferStream {
 impl Transfers {
     /// Creates a client for transfers over this network.
     pub fn new(network: Network) -> Self {
-        Self { network, pool: MemoryPool::new(CHUNK_BYTES) }
+        Self { network, pool: chunk_pool() }
     }
 
     /// Sends an object and returns its digest once the peer has stored it. `info` may lack length and digest.

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
-use straightway_buffer::{MemoryPool, Reason, ZeroCopyBuffer, count_copied};
+use straightway_buffer::{LargeBufferPool, PoolConfig, PooledBuffer, Reason, count_copied};
 use straightway_wire::{
     CHUNK_BYTES, MAX_HEADER_SIZE, MessageHeader, MessageType, Segments, StreamPart, StreamRole,
     WireError, crc32c, encode_frame,
@@ -20,6 +20,11 @@ use straightway_wire::{
 
 use super::talk::{MAX_CONTROL_BYTES, invalid};
 use crate::error::ClusterError;
+
+/// Creates the pool for received chunks. Its buffers are aligned, so a store can write them with `O_DIRECT` without another copy.
+pub(crate) fn chunk_pool() -> LargeBufferPool {
+    LargeBufferPool::new(PoolConfig { name: "memory", ..PoolConfig::tiered() })
+}
 
 /// Appends a chunk frame with the sequence number `seq` to `out`.
 pub(crate) fn encode_chunk(out: &mut Segments, seq: u32, chunk: Bytes) -> Result<(), WireError> {
@@ -66,7 +71,7 @@ enum ParseState {
 #[derive(Debug)]
 enum ReassemblyBuffer {
     /// The payload of a body chunk, collected in a pooled buffer.
-    Body(ZeroCopyBuffer),
+    Body { buffer: PooledBuffer, len: usize },
     /// The payload of a request, response or trailer. `len` is its expected total length.
     Control { bytes: Vec<u8>, len: usize },
 }
@@ -74,27 +79,27 @@ enum ReassemblyBuffer {
 impl ReassemblyBuffer {
     /// Copies bytes from `input` until the payload is complete or `input` ends. Returns the number of bytes copied.
     fn write(&mut self, input: &[u8]) -> usize {
+        let input = &input[..input.len().min(self.missing_bytes())];
         match self {
-            Self::Body(buffer) => buffer.write(input),
-            Self::Control { bytes, len } => {
-                let copied_len = input.len().min(*len - bytes.len());
-                bytes.extend_from_slice(&input[..copied_len]);
-                count_copied(copied_len, Reason::Gather);
-                copied_len
+            Self::Body { buffer, .. } => buffer.fill_from(input, Reason::Cursor),
+            Self::Control { bytes, .. } => {
+                bytes.extend_from_slice(input);
+                count_copied(input.len(), Reason::Gather);
+                input.len()
             }
         }
     }
 
     fn missing_bytes(&self) -> usize {
         match self {
-            Self::Body(buffer) => buffer.remaining(),
+            Self::Body { buffer, len } => len - buffer.len(),
             Self::Control { bytes, len } => len - bytes.len(),
         }
     }
 
     fn finish(self) -> Bytes {
         match self {
-            Self::Body(buffer) => buffer.freeze(),
+            Self::Body { buffer, .. } => buffer.freeze(),
             Self::Control { bytes, .. } => bytes.into(),
         }
     }
@@ -108,7 +113,7 @@ impl ParseState {
 /// several input buffers is copied once.
 #[derive(Debug)]
 pub(crate) struct TransferParser {
-    pool: MemoryPool,
+    pool: LargeBufferPool,
     current_input: Bytes,
     queued_inputs: VecDeque<Bytes>,
     state: ParseState,
@@ -117,7 +122,7 @@ pub(crate) struct TransferParser {
 }
 
 impl TransferParser {
-    pub(crate) fn new(pool: MemoryPool) -> Self {
+    pub(crate) fn new(pool: LargeBufferPool) -> Self {
         Self {
             pool,
             current_input: Bytes::new(),
@@ -217,7 +222,8 @@ impl TransferParser {
             return self.complete(&header, payload).map(Some);
         }
         let buffer = if header.msg_type == MessageType::StreamChunk {
-            ReassemblyBuffer::Body(self.pool.allocate(len).map_err(|error| invalid(&error))?)
+            let buffer = self.pool.acquire(len).map_err(|error| invalid(&error))?;
+            ReassemblyBuffer::Body { buffer, len }
         } else {
             ReassemblyBuffer::Control { bytes: Vec::new(), len }
         };
@@ -264,7 +270,7 @@ mod tests {
     use crate::transfer::talk::{Trailer, decode_trailer, encode_trailer};
 
     fn parser() -> TransferParser {
-        TransferParser::new(MemoryPool::new(CHUNK_BYTES))
+        TransferParser::new(chunk_pool())
     }
 
     fn parsed(parts: &mut TransferParser) -> Vec<TransferFrame> {

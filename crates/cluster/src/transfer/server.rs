@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use iroh::endpoint::{RecvStream, SendStream};
-use straightway_buffer::MemoryPool;
-use straightway_wire::CHUNK_BYTES;
+use straightway_buffer::LargeBufferPool;
 
-use super::parts::TransferFrame;
+use super::parts::{TransferFrame, chunk_pool};
 use super::sources::ReaderSource;
 use super::stream::{BodyPiece, BodyReader, PROGRESS_TIMEOUT, TransferReceiver, TransferSender};
 use super::talk::{
@@ -78,14 +77,14 @@ pub struct TransferServer {
     /// Provides the attributes of received objects. If `None`, objects are stored without attributes.
     attributes: Option<Arc<dyn AttributeSource>>,
     pub(crate) unlogged: Option<Box<dyn UnloggedSource>>,
-    pool: MemoryPool,
+    pool: LargeBufferPool,
     counters: Counters,
 }
 
 impl TransferServer {
     /// Creates a server that transfers the objects in `store` and the snapshots from `snapshots`.
     pub fn new(store: Arc<dyn ObjectStore>, snapshots: Arc<dyn SnapshotStore>) -> Self {
-        let pool = MemoryPool::new(CHUNK_BYTES);
+        let pool = chunk_pool();
         Self {
             store,
             snapshots,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use iroh::endpoint::{RecvStream, SendStream, VarInt};
 use ring::digest::{Context, SHA256};
 use straightway_arrival::BackgroundHasher;
-use straightway_buffer::MemoryPool;
+use straightway_buffer::LargeBufferPool;
 use straightway_wire::{CHUNK_BYTES, QUIC_CUT, Segments, WireError};
 
 use super::ChunkSource;
@@ -38,7 +38,7 @@ pub(crate) struct TransferReceiver {
 }
 
 impl TransferReceiver {
-    pub(crate) fn new(stream: RecvStream, pool: MemoryPool) -> Self {
+    pub(crate) fn new(stream: RecvStream, pool: LargeBufferPool) -> Self {
         let chunks = vec![Bytes::new(); MAX_CHUNKS_PER_READ];
         Self { stream, parser: TransferParser::new(pool), chunks, unparsed_range: 0..0 }
     }

@@ -2,13 +2,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, ReadBack};
 use straightway_caching::{Policy, Stored};
 use thiserror::Error;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use super::attributes::{self, SliceLayout};
 use super::replica::{Replica, split_variant_key, version_of};
@@ -21,6 +23,8 @@ use crate::checksums::SliceChecksum;
 
 /// The disk timeout for copying a replica. It is long because no client is waiting.
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
+/// Up to this length, an object is too short to be worth a task on another thread.
+const MAX_INLINE_BYTES: u64 = 64 << 10;
 
 /// Identifies one cache object to fetch from another member's replica: a slice, or the main entry with the response headers.
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,6 +60,8 @@ pub trait ReplicaSource: Sync {
     fn pull(&self, member: u64, object: ReplicaObjectId) -> BoxFuture<'_, Option<ReplicaStream>>;
     /// The log index of the latest purge that this member has started to apply.
     fn last_purge(&self) -> u64;
+    /// The runtime on which the bytes of a pull arrive.
+    fn runtime(&self) -> Handle;
 }
 
 /// Why a replica was not completed.
@@ -235,7 +241,7 @@ impl ReplicaCopier<'_> {
             let (header, chunks) = self.pull(Some(index)).await?;
             let writer =
                 self.store.begin_slice(&body.slice_key(index), &body.head, header.len).await?;
-            let (mut writer, checksum) = receive(writer, &header, chunks).await?;
+            let (mut writer, checksum) = self.receive(writer, &header, chunks).await?;
             let kind =
                 if header.is_right { ChecksumScope::VerifiedSlice } else { ChecksumScope::Slice };
             kind.store_checksum(&mut writer, &Policy::default(), &body.head, checksum);
@@ -257,7 +263,7 @@ impl ReplicaCopier<'_> {
         }
         writer.set_attributes(attributes::encode_response(&head, slices))?;
         writer.keep_when_expired();
-        let (writer, _) = receive(writer, &header, chunks).await?;
+        let (writer, _) = self.receive(writer, &header, chunks).await?;
         let request_key = split_variant_key(&key).map_or(&*key, |(list_key, ..)| list_key);
         let _key_guard = store.lock_key(request_key).await;
         let existing_entry = store.reopen_unless_transient(&key).await?;
@@ -272,6 +278,27 @@ impl ReplicaCopier<'_> {
         }
         Ok(())
     }
+
+    /// Writes an object's bytes, and checks their length and checksum. Returns the writer and the checksum.
+    async fn receive(
+        &self,
+        writer: TimedWriter,
+        header: &ReplicaHeader,
+        chunks: BoxStream<'static, Bytes>,
+    ) -> Result<(TimedWriter, u32), ReplicaError> {
+        let write = write_chunks(writer.with_timeout(SLOW_DISK_TIMEOUT), chunks).boxed();
+        let (writer, checksum) = if header.len <= MAX_INLINE_BYTES {
+            write.await?
+        } else {
+            // The set aborts the task if the copy is cancelled.
+            let mut task = JoinSet::new();
+            task.spawn_on(write, &self.members.runtime());
+            task.join_next().await.and_then(Result::ok).ok_or(CacheError::Closed)??
+        };
+        let is_intact = writer.written() == header.len
+            && header.sum.is_none_or(|expected| expected == checksum);
+        is_intact.then_some((writer, checksum)).ok_or(ReplicaError::TransferFailed)
+    }
 }
 
 impl ReplicaHeader {
@@ -280,20 +307,15 @@ impl ReplicaHeader {
     }
 }
 
-/// Writes an object's bytes, and checks their length and checksum. Returns the writer and the checksum.
-async fn receive(
-    writer: TimedWriter,
-    header: &ReplicaHeader,
-    mut chunks: BoxStream<'_, Bytes>,
-) -> Result<(TimedWriter, u32), ReplicaError> {
-    let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
+/// Writes `chunks` from the buffers in which they arrived, so that they displace no clients' bodies from memory. Returns their checksum.
+async fn write_chunks(
+    mut writer: TimedWriter,
+    mut chunks: BoxStream<'static, Bytes>,
+) -> Result<(TimedWriter, u32), CacheError> {
     let mut checksum = SliceChecksum::new();
     while let Some(chunk) = chunks.next().await {
         checksum.update(&chunk);
-        writer.write(&chunk).await?;
+        writer.write_shared(chunk).await?;
     }
-    let checksum = checksum.take();
-    let is_intact =
-        writer.written() == header.len && header.sum.is_none_or(|expected| expected == checksum);
-    is_intact.then_some((writer, checksum)).ok_or(ReplicaError::TransferFailed)
+    Ok((writer, checksum.take()))
 }

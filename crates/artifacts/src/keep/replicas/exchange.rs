@@ -2,6 +2,7 @@
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use straightway_proxy::keep::{ReplicaObjectId, ReplicaSource, ReplicaStream, StoreError};
+use tokio::runtime::Handle;
 
 use super::census::ReplicaListing;
 use super::replicator::Replicator;
@@ -128,6 +129,10 @@ impl ReplicaSource for Replicator {
     /// track purges, so it returns `u64::MAX` and rejects all replicas.
     fn last_purge(&self) -> u64 {
         self.members.proxy.get().map_or(u64::MAX, |proxy| proxy.last_purge_index())
+    }
+
+    fn runtime(&self) -> Handle {
+        self.cluster.runtime()
     }
 }
 

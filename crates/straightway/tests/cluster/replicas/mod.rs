@@ -2,6 +2,7 @@
 //!
 //! A read leaves copies behind. So these tests take a member away before they read.
 mod access;
+mod copying;
 mod ledger_damage;
 mod operator_life;
 mod readers;

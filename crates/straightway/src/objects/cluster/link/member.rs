@@ -11,6 +11,7 @@ use straightway_cache::Purge;
 use straightway_cluster::catalogue::{Member, Scope};
 use straightway_cluster::{Cluster, ClusterError};
 use straightway_proxy::PeerMember;
+use tokio::runtime::Handle;
 
 use super::{calls, records};
 use crate::storage::Storage;
@@ -124,6 +125,10 @@ impl ClusterLink for RaftLink {
 
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(self.cluster.others_may_keep(key))
+    }
+
+    fn runtime(&self) -> Handle {
+        self.cluster.runtime().clone()
     }
 
     fn call(
