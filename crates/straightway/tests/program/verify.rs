@@ -1,5 +1,6 @@
 //! `verify` and the checks in `stat`, as an operator sees them. The simulated site has the kinds of damage.
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 
 use serde_json::{Value, json};
 use straightway_testing::{flip_on_disk, offset_of, random_bytes};
@@ -55,6 +56,41 @@ fn verify_mends_what_the_hub_still_has_and_fails_for_the_rest() {
         [("verify", 2), ("verify org/m", 2), ("verify huggingface:org/other", 1)]
     {
         assert_eq!(code_and_output(&setup, words).0, expected, "{words}");
+    }
+}
+
+#[test]
+fn one_read_of_the_disk_serves_the_checksums_and_the_digest() {
+    /// Flipping these bits leaves a CRC-32C as it is.
+    const CRC_POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+    // A body in one piece, and one in slices.
+    for len in [300_000, 20_000_000] {
+        let hub = Publisher::start();
+        let body = random_bytes(1, len);
+        hub.push_model("org/m", &[("one", &body)]);
+        let setup = Setup::start(&hub.routes(), &[]);
+        assert_eq!(code_and_output(&setup, "warm huggingface:org/m").0, 0);
+        let verify =
+            || json_of(&setup, &["verify", "huggingface:org/m"])["artifacts"][0]["state"].take();
+        let all_reads = || {
+            let stats = setup.node.stats();
+            stats["cache"]["scrubbed_bytes"].as_u64().unwrap()
+                + stats["zero_copy"]["pread_bytes"].as_u64().unwrap()
+        };
+        let reads_before = all_reads();
+        assert_eq!(verify(), "sound");
+        let read_bytes = all_reads() - reads_before;
+        assert!((len as u64..len as u64 + 100_000).contains(&read_bytes), "{read_bytes} of {len}");
+        assert!(json_of(&setup, &["stat", "huggingface:org/m"])["files"][0]["checked_ms"].is_u64());
+
+        let cache = setup.dir.path().join("cache");
+        let place = &body[len - 32..];
+        let offset = offset_of(&cache, place);
+        let wrong: Vec<_> =
+            place.iter().zip(CRC_POLYNOMIAL).map(|(byte, bits)| byte ^ bits).collect();
+        let writer = fs::File::options().write(true).open(&cache).unwrap();
+        writer.write_all_at(&wrong, offset).unwrap();
+        assert_eq!(verify(), "mended", "{len}");
     }
 }
 
