@@ -226,8 +226,10 @@ mod tests {
             // Paused time would jump to the next timeout during this wait.
             stream.readable().await.expect("a request");
             let (_stop, stopped) = tokio::sync::watch::channel(false);
+            let (mover, _moves) = tokio::sync::mpsc::channel(1);
+            let state = node.state().clone();
             let serving =
-                serve(node.state().clone(), Arc::default(), stream, ListenerScope::Admin, stopped);
+                serve(state, Arc::default(), stream, ListenerScope::Admin, stopped, mover);
             let is_open = timeout(3 * IDLE_TIMEOUT, Box::pin(serving)).await.is_err();
             assert!(is_open, "it was closed after {:?}", std::io::read_to_string(client));
         });
