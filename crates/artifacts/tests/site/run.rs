@@ -249,7 +249,7 @@ impl Run {
                 site.timeline.pass(2 * NAME_LIFETIME);
             }
             Step::Republish(version, rebuild, reaction) => {
-                self.republish(version, rebuild, reaction)?
+                self.republish(version, rebuild, reaction)?;
             }
             Step::Maintenance(pick, reaction) => self.maintain_service(pick, reaction)?,
             Step::Revoke(pick) => self.revoke(pick),

@@ -79,9 +79,10 @@ impl Setup {
                 alter(&message["read"]["part"], &mut answer);
                 node.get_ref().write_all(&answer).unwrap();
             } else if message != "working" {
-                return child.wait_with_output().unwrap();
+                break;
             }
         }
+        child.wait_with_output().unwrap()
     }
 
     /// Imports `other` in place of the hashed bytes, with the seal that `seal` makes from the node's key.
