@@ -93,12 +93,15 @@ impl MirrorService {
             return TrialOutcome::Refused(message);
         }
         let is_document = matches!(located.resource.form, StorageForm::Document(_));
-        let outcome = if self.members().is_some()
-            && (is_document || run.lacks_body.load(Relaxed) || !self.store.is_kept(stem))
-        {
+        let is_member = self.members().is_some();
+        let outcome = if is_member && (run.lacks_body.load(Relaxed) || !self.store.is_kept(stem)) {
             TrialOutcome::Elsewhere
         } else {
             match self.find_other_readers(&request, located, stem).await {
+                // A record may answer in place of the document, and other members may have its files.
+                TrialOutcome::Failed | TrialOutcome::MayNeedLogin if is_document && is_member => {
+                    TrialOutcome::Elsewhere
+                }
                 // A record may answer a login in place of the document.
                 TrialOutcome::Failed if is_document => TrialOutcome::MayNeedLogin,
                 outcome => outcome,

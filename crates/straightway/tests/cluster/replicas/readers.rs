@@ -1,6 +1,8 @@
 //! Neither a repair nor an edit of a route's credentials changes who reads a cluster's kept files.
 use std::fs;
 
+use straightway_testing::origin::{Origin, Reply};
+
 use super::site::{ClusterSite, Shipment, WARM, eventually};
 use crate::scripted::releases::{Release, Services, Source};
 
@@ -79,4 +81,40 @@ fn own_models_outlast_new_and_removed_credentials_and_downloads_with_them_stay_h
     reload("");
     assert_served("after");
     site.assert_not_served(None, &[gated]);
+}
+
+#[test]
+fn a_kept_index_is_named_from_the_loss_of_its_credentials_until_it_is_kept_again() {
+    const INDEX: &str = "/conda/c/noarch/repodata.json";
+    let channel = Origin::start();
+    let open_channel =
+        || channel.otherwise(|_| Reply::ok("{}").with("content-type: application/json"));
+    open_channel();
+    let login = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&login, "user:secret").unwrap();
+    let route = format!("[[route]]\nmirror = 'conda'\norigin = '{}'\n", channel.url());
+    let setting = format!("credentials_file = '{}'\n", login.path().display());
+    // One member has no replica, so it must neither miss the fault nor invent one.
+    let site = ClusterSite::start(&(route.clone() + &setting), "32MiB", &["--copies", "2"]);
+    let keep = || site.run(0, &["warm", "--keep", "forever", INDEX]);
+    keep();
+    channel.otherwise(|_| Reply::status(503));
+    fs::write(&site.settings, route).unwrap();
+    for at in 0..3 {
+        site.run(at, &["reload"]);
+    }
+    for (at, client) in site.clients(None).into_iter().enumerate() {
+        assert!(client.found(INDEX).is_err());
+        site.nodes.wait_for("health names the index", |_| {
+            site.reasons(at, "keep").contains("credentials_file")
+        });
+    }
+
+    open_channel();
+    keep();
+    channel.otherwise(|_| Reply::status(503));
+    for (at, client) in site.clients(None).into_iter().enumerate() {
+        eventually("the index is served", || client.found(INDEX));
+        site.nodes.wait_for("health is silent", |_| site.reasons(at, "keep").is_empty());
+    }
 }

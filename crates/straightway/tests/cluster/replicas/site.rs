@@ -22,7 +22,7 @@ pub(crate) struct ClusterSite {
 /// A release of each kind, and the file that carries them.
 pub(crate) struct Shipment {
     pub(crate) releases: [Release; 4],
-    bundle: NamedTempFile,
+    pub(crate) bundle: NamedTempFile,
 }
 
 impl Shipment {
@@ -138,6 +138,16 @@ impl ClusterSite {
         let mut rows = list.json()["keeps"].as_array().unwrap().clone();
         rows.retain(|row| row["name"].as_str().unwrap().starts_with(name));
         rows
+    }
+
+    /// The texts of a member's health about problems of one kind.
+    pub(crate) fn reasons(&self, at: usize, kind: &str) -> String {
+        let stats = self.nodes.stats(at);
+        let reasons = stats["health"]["reasons"].as_array().unwrap().iter();
+        reasons
+            .filter(|reason| reason["kind"] == kind)
+            .filter_map(|reason| reason["text"].as_str())
+            .collect()
     }
 
     pub(crate) fn wait_for_all_replicas(&self) {
