@@ -169,7 +169,11 @@ impl Nodes {
 
     pub fn try_restart(&mut self, at: usize) -> std::io::Result<()> {
         // The data folder has the member's identity, so no ticket is needed.
-        let node = self.try_command(at, &["--cluster"])?;
+        self.try_restart_with(at, &["--cluster"])
+    }
+
+    pub fn try_restart_with(&mut self, at: usize, how: &[&str]) -> std::io::Result<()> {
+        let node = self.try_command(at, how)?;
         self.nodes[at] = Some(node);
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! A read leaves copies behind. So these tests take a member away before they read.
 mod access;
 mod copying;
+mod expected_ledger;
 mod exports;
 mod ledger_damage;
 mod operator_life;
