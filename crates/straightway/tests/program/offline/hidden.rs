@@ -3,10 +3,11 @@ use std::fs;
 
 use serde_json::json;
 use straightway_testing::origin::{Origin, Reply};
-use straightway_testing::wait_until;
+use straightway_testing::{random_bytes, wait_until};
 
 use super::{KEEP, rows, second_site, start, warm_each};
 use crate::origins::kinds::sha256;
+use crate::origins::publisher::Publisher;
 use crate::origins::releases::{Release, Services, Source};
 use crate::origins::site::Site;
 
@@ -65,6 +66,40 @@ fn the_checks_accept_the_proof_of_a_login_and_leave_no_trace() {
         }
     }
     assert_eq!((reasons(&site), services.requests()), (Vec::new(), requests));
+}
+
+#[test]
+fn health_and_ls_read_no_bodies() {
+    // A body in one piece, and one in slices.
+    let bodies = [1 << 20, 12 << 20].map(|len| random_bytes(1, len));
+    let hub = Publisher::start();
+    let commit = hub.push_model("org/large", &[("whole", &bodies[0]), ("sliced", &bodies[1])]);
+    hub.push_model("org/small", &[("file", b"text")]);
+    let mut site = Site::connected(&hub.routes());
+    site.warm("huggingface:org/large", KEEP);
+    site.warm("huggingface:org/small", KEEP);
+    site.restart();
+    // Leaves out the scrubber, which has its own counter and schedule.
+    let read_bytes = || {
+        let stats = site.node.stats();
+        let counters = [
+            &stats["zero_copy"]["pread_bytes"],
+            &stats["zero_copy"]["bytes_served"],
+            &stats["memory"]["miss_bytes"],
+        ];
+        counters.iter().map(|counter| counter.as_u64().unwrap()).max().unwrap()
+    };
+    // Health goes through the versions in order, so it has tried the large one when it names the small one.
+    reload(&site, &hub.routes().replace("[[route]]\n", "[[route]]\ndeny = '*small'\n"));
+    wait_until("health names it", || reasons(&site).concat().contains("org/small"));
+    assert_eq!(rows(&site, "huggingface:org/large")[0]["complete"], true);
+    assert!(read_bytes() < 100_000, "{}", read_bytes());
+
+    // The counters do show the read of either body.
+    for (name, body) in ["whole", "sliced"].into_iter().zip(&bodies) {
+        assert!(site.get(&format!("/huggingface/org/large/resolve/{commit}/{name}")).body == *body);
+        wait_until("the read is counted", || read_bytes() >= body.len() as u64);
+    }
 }
 
 #[test]
@@ -135,6 +170,16 @@ fn a_package_that_is_kept_by_its_path_is_listed_as_kept() {
         let kept = releases.map(|release| rows(&site, &release.versioned())[0]["kept"] == true);
         assert_eq!(kept, [true, false]);
     }
+}
+
+#[test]
+fn a_conda_package_that_is_kept_by_its_path_is_listed_as_kept() {
+    let channel = Origin::unrecorded(|_| Reply::ok("{}"));
+    let site = Site::connected(&route_to("conda", &channel));
+    site.run(&["warm", "--keep", "forever", "/conda/c/noarch/a-1-0.conda"]);
+    site.run(&["warm", "/conda/c/noarch/a-2-0.conda"]);
+    let kept = ["conda:c/a@1", "conda:c/a@2"].map(|name| rows(&site, name)[0]["kept"] == true);
+    assert_eq!(kept, [true, false]);
 }
 
 #[test]
