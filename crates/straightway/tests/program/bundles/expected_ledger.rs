@@ -168,9 +168,15 @@ fn either_place_of_the_note_reveals_a_backup() {
         let start = || {
             let mut command = machine.command("a");
             command.env("STATE_DIRECTORY", machine.path(state_folder));
+            command.stderr(fs::File::create(machine.path("log")).unwrap());
             Node::spawn(command).unwrap()
         };
         machine.publish_and_stop(start(), "first");
+        let log = fs::read_to_string(machine.path("log")).unwrap();
+        let warnings = log.lines().filter(|line| {
+            line.contains("the note of the ledger cannot be written") && line.contains(state_folder)
+        });
+        assert_eq!(warnings.count(), usize::from(state_folder != "state"), "{log}");
         fs::copy(machine.path("a/cache"), machine.path("backup")).unwrap();
         machine.publish_and_stop(start(), "own");
         fs::rename(machine.path("backup"), machine.path("a/cache")).unwrap();
