@@ -34,6 +34,14 @@ fn a_kept_tarball_outlasts_another_build() {
 }
 
 #[test]
+fn a_kept_commit_outlasts_other_bytes_at_the_hub() {
+    after_keep(
+        Repository::Model,
+        Step::Republish(Repository::Model.version(0), Rebuild::Bytes, PURGE),
+    );
+}
+
+#[test]
 fn a_private_tarball_outlasts_a_build_of_another_media_type() {
     let _alone = ONE_TEST.lock();
     let site = Site::start(online_site(1)).expect("a node");

@@ -31,7 +31,7 @@ use crate::clock::now_ms;
 use crate::mirror::service::MirrorService;
 use crate::origin::peers::Peers;
 use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
-use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
+use crate::request::mirrored::{DIGEST_HEADER, MirrorRequest, MirrorStep, SharedBodyId};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
 use crate::route::LocatedResource;
 use crate::upstream::fields::apply_response_headers;
@@ -323,6 +323,10 @@ impl<'a> MirrorFetch<'a> {
         }
         self.refuse_web_page(followed.response.status(), &stored_headers).await?;
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
+            // A gateway's page has no digest, and must stay able to revoke a login.
+            if self.mirrors.store.has_keeps() && stored_headers.contains_key(DIGEST_HEADER) {
+                self.guard_kept_commit(&stored_headers).boxed().await?;
+            }
             if let Some(early_download) = early_download {
                 self.hand_over(early_download, &stored_headers);
             }

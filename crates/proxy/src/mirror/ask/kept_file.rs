@@ -4,9 +4,13 @@
 //! |---|---|
 //! | may read the kept file | the kept file |
 //! | has no proof for it, or the file is lost | the service's bytes, which are not stored if they contradict a record |
+//!
+//! A commit cannot change, so for all clients a hub that contradicts a kept one has failed.
 use http::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, StatusCode};
+use percent_encoding::percent_decode_str;
 use straightway_caching::ResponseDirectives;
+use straightway_mirrors::{HubQuery, HubRequest};
 
 use super::MirrorFetch;
 use crate::logged::LoggedResult as _;
@@ -68,15 +72,42 @@ impl MirrorFetch<'_> {
             _ => stored.is_some(),
         };
         if is_readable {
-            return Err(IndexReadError::Error(OriginError::ResponseRejected(
-                "it differs from the kept file".into(),
-            )));
+            return Err(republished_error());
         }
         forbid_storing(headers);
         if is_name {
             headers.remove(ETAG);
         }
         Ok(false)
+    }
+
+    /// Fails if the `headers` of a name entry state other bytes for a file of a kept commit.
+    pub(super) async fn guard_kept_commit(
+        &self,
+        headers: &HeaderMap,
+    ) -> Result<(), IndexReadError> {
+        if self.contradicts_kept_commit(headers).await == Some(true) {
+            self.mirrors.cache.warn_republished(self.request);
+            return Err(republished_error());
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the file is not of a kept commit.
+    async fn contradicts_kept_commit(&self, headers: &HeaderMap) -> Option<bool> {
+        let hub_request = self.hub_request?;
+        let HubQuery::File(name) = &hub_request.question else { return None };
+        let commit = hub_request.commit().or_else(|| HubRequest::commit_of(headers))?;
+        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
+        let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;
+        let record = records
+            .all()
+            .into_iter()
+            .find(|record| record.is_kept && record.artifact.version == commit)?;
+        let table = records.table(&record.artifact).await?;
+        let row = table.files.file(&percent_decode_str(name).decode_utf8_lossy())?;
+        let file = record.artifact.files.get(row.source).filter(|file| !file.is_omitted)?;
+        Some(is_other_file(headers, file))
     }
 
     async fn stored_headers(&self) -> Option<HeaderMap> {
@@ -90,6 +121,10 @@ impl MirrorFetch<'_> {
         let urls = [self.mirror_request.key().to_owned()];
         source.are_stored(&urls).await.contains(&true)
     }
+}
+
+fn republished_error() -> IndexReadError {
+    IndexReadError::Error(OriginError::ResponseRejected("it differs from the kept file".into()))
 }
 
 fn is_text(headers: &HeaderMap) -> bool {

@@ -25,9 +25,6 @@ impl Generator {
         };
         let step = if is_public(version) && self.random.one_in(2) {
             Step::Maintenance(self.pick(), reaction)
-        } else if version.repository.kind() == "huggingface" {
-            // As the manual says, a node trusts a hub not to change the bytes of a commit.
-            Step::Republish(version, Rebuild::MediaType, reaction)
         } else {
             Step::Republish(version, self.random.one_of(&Rebuild::ALL), reaction)
         };
