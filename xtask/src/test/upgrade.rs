@@ -6,7 +6,7 @@ use super::proxy::succeeds;
 use super::{Tally, WHICH};
 
 /// The commit of the release whose members must work beside today's.
-const PREVIOUS_RELEASE: &str = "54d15f4a";
+const PREVIOUS_RELEASE: &str = "649aaad4";
 /// The environment variable that gives the tests the path of the previous release's program.
 pub(super) const VARIABLE: &str = "STRAIGHTWAY_OLD_BINARY";
 

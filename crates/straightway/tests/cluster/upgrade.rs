@@ -3,11 +3,22 @@
 //! `STRAIGHTWAY_OLD_BINARY` names the program of that release. `cargo xtask test --only upgrade` builds it, and runs these tests.
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
+use std::fs;
+
+use straightway_testing::origin::{Origin, Reply};
+use straightway_testing::random_bytes;
+
 use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
-use crate::replicas::site::{ClusterSite, Shipment, printed};
-use crate::scripted::releases::Services;
+use crate::replicas::site::{ClusterSite, Shipment, WARM, eventually, printed};
+use crate::scripted::releases::{Release, Services, Source};
+use crate::scripted::site::Site;
 use crate::stripes::{Files, LEN, stored_bytes};
+
+/// The upgraded member of a [`mixed_site`].
+const NEW: usize = 0;
+/// One of its two other members.
+const OLD: usize = 2;
 
 /// Starts the program of the previous release in place of the one that the tests are built with. `None`: the test is skipped.
 fn previous_release() -> Option<Setup> {
@@ -30,6 +41,35 @@ fn upgrade(nodes: &mut Nodes, at: usize) {
     assert!(node.child.wait().expect("it ends").success(), "node {at} stops cleanly");
     nodes.setups[at].wrapper.clear();
     nodes.restart(at);
+}
+
+/// A cluster of the previous release in which only [`NEW`] is upgraded.
+fn mixed_site(previous: Setup, routes: &str, flags: &[&str]) -> ClusterSite {
+    let mut site = ClusterSite::start_as(routes, &Setup { size: "64MiB", ..previous }, flags);
+    upgrade(&mut site.nodes, NEW);
+    site.settle();
+    site
+}
+
+#[track_caller]
+fn assert_too_old(site: &ClusterSite, words: &[&str]) {
+    let output = site.nodes.cli(OLD, words);
+    let text = printed(&output);
+    assert!(!output.status.success(), "{words:?}: {text}");
+    assert!(text.contains("too old") && text.contains("upgrade it"), "{words:?}: {text}");
+}
+
+/// Returns the path of a bundle with all that the site keeps, which a new node serves as `newest`.
+#[track_caller]
+fn back_up(site: &ClusterSite, at: usize, services: &Services, newest: &[Release]) -> String {
+    let bundle = site.nodes.folder.path().join(format!("backup{at}.tar")).display().to_string();
+    site.run(at, &["export", "--kept", "-o", &bundle]);
+    let restored = Site::offline(&services.routes());
+    restored.run(&["import", &bundle]);
+    for release in newest {
+        restored.serves_as_newest(release);
+    }
+    bundle
 }
 
 /// Stores an object by way of each member, and reads all of them from each.
@@ -102,8 +142,7 @@ fn kept_content_is_served_and_purged_throughout_an_upgrade() {
     site.import(0, &first);
     let keep_and_discard = |site: &ClusterSite, name: &str, importer, discarder, command| {
         let shipment = Shipment::publish(&services, name);
-        let printed = site.import(importer, &shipment);
-        assert!(!printed.contains("replicas"), "{printed}");
+        site.import(importer, &shipment);
         site.assert_served(None, &shipment.releases);
         let listed = site.run(discarder, &["ls", "huggingface:"]);
         assert!(listed.contains(&shipment.releases[0].artifact()), "{listed}");
@@ -127,9 +166,8 @@ fn kept_content_is_served_and_purged_throughout_an_upgrade() {
     for upgraded in 0..2 {
         upgrade(&mut site.nodes, upgraded);
         site.settle();
-        let refused = site.nodes.cli(upgraded, &["rm", &first.releases[0].artifact()]);
-        assert!(printed(&refused).contains("until all members run this release"), "{refused:?}");
-        keep_and_discard(&site, &format!("removed{upgraded}"), 2, 2, "rm");
+        keep_and_discard(&site, &format!("old{upgraded}"), upgraded, 2, "rm");
+        keep_and_discard(&site, &format!("new{upgraded}"), 2, upgraded, "rm");
         keep_and_discard(&site, &format!("purged{upgraded}"), 2, upgraded, "purge");
         site.wait_for_all_replicas();
         site.assert_served(None, &first.releases);
@@ -141,4 +179,154 @@ fn kept_content_is_served_and_purged_throughout_an_upgrade() {
     site.assert_served(None, &first.releases);
     site.discard(2, &["rm"], &first.releases);
     site.assert_not_served(None, &first.releases);
+}
+
+#[test]
+fn a_tag_is_refused_by_an_old_member_and_holds_on_all_if_a_new_one_sets_it() {
+    let Some(previous) = previous_release() else { return };
+    let services = Services::start();
+    let site = mixed_site(previous, &services.routes(), &["--offline"]);
+    let [good, bad] = [(); 2].map(|()| Shipment::publish(&services, "demo"));
+    site.import(OLD, &good);
+    assert_too_old(&site, &["import", bad.bundle.path().to_str().unwrap(), "--dry-run"]);
+    assert_too_old(&site, &["confirm"]);
+    site.assert_served(None, &good.releases);
+    site.import(NEW, &bad);
+    let tagged = &good.releases[..2];
+    for (release, tag) in tagged.iter().zip(["main", "latest"]) {
+        assert_too_old(&site, &["tag", &release.versioned(), tag]);
+    }
+    site.assert_served(None, &bad.releases);
+    for (release, tag) in tagged.iter().zip(["main", "latest"]) {
+        site.run(NEW, &["tag", &release.versioned(), tag]);
+    }
+    site.assert_served(None, tagged);
+    for client in site.clients(None) {
+        let path = "/huggingface/org/demo/resolve/main/weights";
+        assert!(eventually(path, || client.found(path)).body == tagged[0].payload());
+    }
+    for at in [NEW, OLD] {
+        back_up(&site, at, &services, tagged);
+    }
+}
+
+#[test]
+fn a_repair_is_refused_by_an_old_member_and_mends_all_through_a_new_one() {
+    let Some(previous) = previous_release() else { return };
+    let services = Services::start();
+    let mut site = mixed_site(previous, &services.routes(), &["--offline"]);
+    let releases = [(NEW, "new"), (OLD, "old")].map(|(at, name)| {
+        let shipment = Shipment::publish(&services, name);
+        site.import(at, &shipment);
+        shipment.releases
+    });
+    let releases = releases.as_flattened();
+    let bundle = back_up(&site, OLD, &services, releases);
+    for at in 0..3 {
+        site.nodes.kill(at);
+    }
+    for at in 0..3 {
+        let mut cache = fs::read(site.nodes.cache(at)).unwrap();
+        for payload in releases.iter().map(Release::payload) {
+            for offset in memchr::memmem::find_iter(&cache, &payload).collect::<Vec<_>>() {
+                cache[offset] ^= 1;
+            }
+        }
+        fs::write(site.nodes.cache(at), cache).unwrap();
+        site.nodes.restart(at);
+    }
+    site.settle();
+    let repair = ["import", &bundle, "--repair"];
+    assert_too_old(&site, &repair);
+    let verify = [&["verify"], &Source::KINDS.map(Source::prefix)[..]].concat();
+    for at in [NEW, OLD] {
+        let output = site.nodes.cli(at, &verify);
+        assert!(!output.status.success() && !printed(&output).contains(": sound"), "{output:?}");
+    }
+    site.run(NEW, &repair);
+    site.assert_served(None, releases);
+    for at in [NEW, OLD] {
+        site.run(at, &verify);
+    }
+}
+
+#[test]
+fn members_of_both_releases_copy_replicas_from_each_other() {
+    const FILE_LEN: usize = (5 << 20) + 4321;
+    let Some(previous) = previous_release() else { return };
+    let services = Services::start();
+    let mut site = mixed_site(previous, &services.routes(), &["--offline"]);
+    let weights = random_bytes(1, FILE_LEN);
+    let model = tempfile::tempdir().unwrap();
+    fs::write(model.path().join("weights"), &weights).unwrap();
+    let name = "huggingface:acme/model";
+    site.run(NEW, &["import", model.path().to_str().unwrap(), "--as", name, "--keep", "forever"]);
+    // No client reads before the end, so only replicas fill the caches.
+    let wait_for_replicas = |nodes: &Nodes| {
+        nodes.wait_for("each member has a replica", |nodes| {
+            stored_bytes(nodes).into_iter().all(|bytes| bytes >= FILE_LEN as u64)
+        });
+    };
+    wait_for_replicas(&site.nodes);
+    // The second old member is away, so each replica comes from the other release.
+    site.nodes.kill(1);
+    for at in [OLD, NEW] {
+        site.nodes.kill(at);
+        fs::remove_file(site.nodes.cache(at)).unwrap();
+        site.nodes.restart(at);
+        site.settle();
+        wait_for_replicas(&site.nodes);
+    }
+    site.nodes.restart(1);
+    site.settle();
+    for (at, client) in site.clients(None).into_iter().enumerate() {
+        let report = site.run(at, &["verify", name]);
+        assert!(report.contains(": sound"), "{report}");
+        let path = "/huggingface/acme/model/resolve/main/weights";
+        assert!(eventually(path, || client.found(path)).body == weights);
+    }
+}
+
+#[test]
+fn no_member_sends_a_compressed_page_to_a_client_that_needs_text() {
+    let Some(previous) = previous_release() else { return };
+    let services = Services::start();
+    let modules = Origin::start();
+    let text = "v1.0.0\n".repeat(1000).into_bytes();
+    let list = text.clone();
+    modules.otherwise(move |_| Reply::ok(list.clone()).with("etag: \"1\""));
+    let routes =
+        format!("{}[[route]]\nmirror = 'go'\norigin = '{}'\n", services.routes(), modules.url());
+    let site = mixed_site(previous, &routes, &[]);
+    // So many pages that each member owns some.
+    for number in 0..24 {
+        let path = format!("/go/module{number}/@v/list");
+        assert_eq!(site.nodes.get(number % 3, &path, &[("accept-encoding", "gzip")]).status, 200);
+        for at in 0..3 {
+            let answer = site.nodes.get(at, &path, &[]);
+            assert!(answer.body == text, "{path} at {at}: {:?}", answer.headers);
+        }
+    }
+
+    // Kept pages are copied as they are stored. Only those with many versions are long enough for gzip.
+    let releases = ["a", "b", "c"].map(|name| {
+        [Source::Npm, Source::PyPi].map(|source| {
+            (0..12)
+                .map(|_| services.publish(source, name))
+                .max_by_key(|release| release.number)
+                .unwrap()
+        })
+    });
+    let releases = releases.as_flattened();
+    for release in releases {
+        site.run(NEW, &[&WARM[..], &[&release.artifact()]].concat());
+    }
+    site.wait_for_all_replicas();
+    site.assert_served(None, releases);
+    services.fail(503);
+    site.assert_served(None, releases);
+    let bundle = back_up(&site, NEW, &services, releases);
+    site.discard(OLD, &["rm"], releases);
+    site.run(NEW, &["import", &bundle, "--keep", "forever"]);
+    site.assert_served(None, releases);
 }
