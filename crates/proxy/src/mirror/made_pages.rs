@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, ETAG};
-use http::{HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Response};
 use straightway_mirrors::Sha256;
 use straightway_mirrors::record::{PageEdits, PageWriter};
 use tokio::sync::Semaphore;
@@ -172,6 +172,10 @@ impl PageSource {
         Some(Self { version, ..Self::stored(response)? })
     }
 
+    pub(super) fn headers(&self) -> &HeaderMap {
+        self.response.head.headers()
+    }
+
     /// Passes the text to `on_chunk` on another thread, because a long page would delay this thread's clients.
     async fn read<T: Send + 'static>(
         mut self,
@@ -224,7 +228,7 @@ async fn write_page(
     let mut pass = PagePass { writer, purpose, links: String::new(), has_signed_links: false };
     let mut versions = Vec::new();
     for source in sources {
-        let is_web_page = is_html(source.response.head.headers()) == Some(true);
+        let is_web_page = is_html(source.headers()) == Some(true);
         let version;
         (pass, version) = source.read(pass, PagePass::push).await?;
         versions.push(version);

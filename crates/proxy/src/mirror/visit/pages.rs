@@ -25,7 +25,7 @@ use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
-use crate::mirror::fields::is_html;
+use crate::mirror::fields::{HTML, is_html};
 use crate::mirror::made_pages::{
     MadePage, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
@@ -96,7 +96,7 @@ impl MirrorHandler<'_> {
         let plan = results.plans.get_or_compute(&key, reuse_policy, make_plan).await?;
         let Some(page) = self.made_page(&records, &plan).boxed().await else {
             // An unusable web page is an outage, unless a gateway may have refused a login with it.
-            if is_html(headers) != Some(true) || self.mirror_request.credentials.is_some() {
+            if !self.is_web_page(headers) || self.mirror_request.credentials.is_some() {
                 return None;
             }
             return Some(self.mark_as_substitute(self.recorded_page(&records).boxed().await?));
@@ -132,7 +132,8 @@ impl MirrorHandler<'_> {
     ) -> Option<PagePlan> {
         let is_offline = self.client_request.is_offline();
         let last_page = self.last_page(None).boxed().await;
-        let has_page = last_page.is_some() || self.has_page_at_former_path().boxed().await;
+        let has_page = last_page.as_ref().is_some_and(|page| !self.is_web_page(page.headers()))
+            || self.has_page_at_former_path().boxed().await;
         let sources: Vec<_> =
             self.imported_document().await.into_iter().chain(last_page).take(max_sources).collect();
         let is_substitute = sources.iter().any(|source| source.is_substitute);
@@ -202,10 +203,16 @@ impl MirrorHandler<'_> {
         PageSource::current(reader.send(request).await.ok_or_log("a page cannot be fetched")?)
     }
 
+    /// Whether `headers` are those of HTML, which this kind of index never is. A gateway sends that to the clients that it refuses.
+    fn is_web_page(&self, headers: &HeaderMap) -> bool {
+        is_html(headers) == Some(true) && !self.mirror_request.resource().accept.contains(HTML)
+    }
+
     async fn has_page_at_former_path(&self) -> bool {
         let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
         for index in indices {
-            if self.last_page(Some(index)).await.is_some() {
+            let page = self.last_page(Some(index)).await;
+            if page.is_some_and(|page| !self.is_web_page(page.headers())) {
                 return true;
             }
         }

@@ -171,6 +171,22 @@ fn a_record_stands_in_only_for_a_public_page_that_listed_its_version() {
 }
 
 #[test]
+fn the_page_of_a_gateway_proves_no_right_to_the_kept_versions_of_a_login() {
+    let (mut registry, site) = package_of_login("0.1.0", true);
+    site.run(&["purge", "/npm/a"]);
+    registry.otherwise(|_| Reply::ok("<h1>Sign in</h1>").with("content-type: text/html"));
+    let page_of_stranger = || {
+        let stranger = Puller { login: Some("Bearer stranger"), ..site.client() };
+        stranger.get("/npm/a").unwrap().text().to_owned()
+    };
+    assert_eq!(page_of_stranger(), "<h1>Sign in</h1>");
+    site.run(&["purge", "--all", "--soft", "--yes"]);
+    registry.stop();
+    let page = page_of_stranger();
+    assert!(!page.contains("1.0.0"), "{page}");
+}
+
+#[test]
 fn a_bundle_has_no_say_in_who_reads_a_file_that_it_does_not_bring() {
     let large = pattern(1, 100_000);
     let hub = hub(large.clone());
