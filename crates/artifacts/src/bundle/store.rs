@@ -211,7 +211,9 @@ impl BundleStore {
             };
             let mut digests = vec![blob_digest.clone()];
             add_digests(&mut digests, digest, &request);
-            let bytes = match sealed_hash {
+            // Another member cannot use the seal, and needs the digest to find damage on the way.
+            let is_local = self.holders.checks_digests_locally(&request, blob.len);
+            let bytes = match sealed_hash.filter(|_| is_local) {
                 Some(hash) => {
                     digests.retain(|digest| *digest != blob_digest);
                     seal::checked(bytes, blob.len, hash, &destination.path)

@@ -1,5 +1,6 @@
 //! Imports from a file or a folder, which read only the blobs that the site lacks.
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use straightway_testing::rounds;
 
@@ -47,5 +48,32 @@ fn neither_a_digest_nor_a_seal_lets_a_flipped_bit_into_a_cluster() {
             ];
             passes(offline_site(rounds(2, 3)), steps);
         }
+    }
+}
+
+#[test]
+fn a_bit_that_flips_between_members_fails_the_import_of_a_sealed_or_striped_file() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Own, Repository::Large]);
+    for (repository, medium) in
+        [(Repository::Own, Medium::Folder), (Repository::Large, Medium::File)]
+    {
+        let version = repository.version(0);
+        let import = Command::Import(version, Some(HoldTime::Forever));
+        // One of the two members may store the file itself.
+        let is_refused = |importer: usize| {
+            let site = Site::start(offline_site(2)).expect("a cluster");
+            let node = site.machines[importer].node().expect("a running node");
+            node.transfers.lock().way.medium = medium;
+            site.network.damages_uploads.store(true, Ordering::Relaxed);
+            if matches!(site.run(importer, import), Outcome::Done(_)) {
+                return false;
+            }
+            site.network.damages_uploads.store(false, Ordering::Relaxed);
+            site.succeeds(importer, import);
+            assert_eq!(site.download(importer, version), Ok(()));
+            true
+        };
+        assert!((0..2).any(is_refused), "{repository:?}");
     }
 }

@@ -49,6 +49,8 @@ pub(crate) struct Network {
     pub(crate) holds_work: watch::Sender<Option<LongWork>>,
     /// Whether each member closes the connection when another one sends it an HTTP request.
     pub(crate) drops_requests: AtomicBool,
+    /// Whether a bit flips in each long piece of an HTTP request's body between members.
+    pub(crate) damages_uploads: AtomicBool,
     /// What happens to the next message.
     pub(crate) next_fate: Mutex<Fate>,
     random: Mutex<Random>,
@@ -90,6 +92,7 @@ impl Network {
             holds_lists_for: watch::Sender::new(None),
             holds_work: watch::Sender::new(None),
             drops_requests: AtomicBool::new(false),
+            damages_uploads: AtomicBool::new(false),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         }

@@ -153,15 +153,29 @@ impl Node {
             return Ok(self.check(&request).await);
         }
         let applied = self.proxy.applied_index_header();
-        let mut response = if is_read {
-            self.get(&request).await
-        } else {
-            let body = body.map_err(Into::into).boxed_unsync();
-            respond(self.proxy.forward(&request, body, Extensions::new()).await)
-        };
+        let mut response =
+            if is_read {
+                self.get(&request).await
+            } else {
+                let is_damaged = cluster.network.damages_uploads.load(Ordering::Relaxed);
+                let body = body.map_frame(move |frame| {
+                    if is_damaged { frame.map_data(with_flipped_bit) } else { frame }
+                });
+                let body = body.map_err(Into::into).boxed_unsync();
+                respond(self.proxy.forward(&request, body, Extensions::new()).await)
+            };
         response.headers_mut().extend(applied);
         Ok(response)
     }
+}
+
+/// Spares short pieces, so that the digest of a small file does not end an import before its weights.
+fn with_flipped_bit(piece: Bytes) -> Bytes {
+    let mut piece = Vec::from(piece);
+    if let Some(byte) = piece.get_mut(1000) {
+        *byte ^= 1;
+    }
+    piece.into()
 }
 
 pub(super) fn status(status: StatusCode) -> Response<Body> {

@@ -26,6 +26,9 @@ pub enum HolderCall {
         slices: (u64, u64),
         /// The index of the slice to store, or `None` to store the response headers.
         index: Option<u64>,
+        /// The CRC-32C of the slice. The sender checks the body's digests, so nothing else would find damage on the way.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        checksum: Option<u32>,
     },
     /// Check whether the whole response is stored.
     Check {

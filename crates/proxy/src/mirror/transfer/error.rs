@@ -55,6 +55,9 @@ pub enum TransferError {
     /// A stored file cannot be read for verification. Holds the file's name and the cause.
     #[error("the stored copy of {0:?} cannot be checked: {1}")]
     Unverifiable(String, String),
+    /// A member has received other bytes of this file than were sent.
+    #[error("{0:?} was damaged between two members; check their network, and import again")]
+    DamagedInTransit(String),
     /// An imported file was evicted or purged before the import finished.
     #[error("{0:?} was evicted or purged during the import; import again, or raise --size")]
     Lost(String),
@@ -97,6 +100,7 @@ impl TransferError {
             Self::Cache(..) | Self::Unverifiable(..) | Self::Interrupted => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
+            Self::DamagedInTransit(_) => StatusCode::BAD_GATEWAY,
             Self::Member(_, status, _) => *status,
         }
     }

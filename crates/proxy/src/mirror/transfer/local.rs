@@ -12,6 +12,7 @@ use super::call::{ExpectedFile, FoundBody, HolderCall};
 use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
 use crate::body::delivery::stream::Delivery;
+use crate::checksums::VerifiedChecksums;
 use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
@@ -46,25 +47,35 @@ pub(super) async fn run(
                 .await
                 .map(|()| None);
         }
-        HolderCall::StoreStriped { fields: headers, len, slices: (body_id, slice_len), index } => {
+        HolderCall::StoreStriped { fields, len, slices: (body_id, slice_len), index, checksum } => {
+            let path = request.original.path_and_query.path();
+            let cache_error = |error| TransferError::Cache(path.to_owned(), error);
             let layout =
                 SliceLayout { body_id: *body_id, len: (*slice_len).max(1), is_striped: true };
             let store = store.for_import();
-            let upload = ResponseUpload::striped(
-                &store,
-                request,
-                head_of(request, headers, *len)?,
-                (layout, *len),
-            );
-            let bytes =
-                body.scan((), |(), next| future::ready(next.ok_or_log("an upload broke off")));
-            let result = match index {
-                Some(index) => upload.store_slice(*index, bytes).await,
-                None => upload.finish().await,
+            let head = head_of(request, fields, *len)?;
+            let upload = ResponseUpload::striped(&store, request, head, (layout, *len));
+            let Some(index) = *index else {
+                return upload.finish().await.map(|()| None).map_err(cache_error);
             };
-            return result.map(|()| None).map_err(|error| {
-                TransferError::Cache(request.original.path_and_query.path().to_owned(), error)
+            let mut verifier = checksum.map(|checksum| {
+                VerifiedChecksums::new(layout.range(index, *len), layout.len, [checksum].into())
+                    .into_verifier()
             });
+            let mut is_intact = true;
+            // A slice is committed with its last chunk, which a mismatch holds back.
+            let bytes = body.scan((), |(), next| {
+                future::ready(next.ok_or_log("an upload broke off").filter(|chunk| {
+                    is_intact = verifier.as_mut().is_none_or(|check| check.verify_next(chunk));
+                    is_intact
+                }))
+            });
+            upload.store_slice(index, bytes).await.map_err(cache_error)?;
+            return if is_intact {
+                Ok(None)
+            } else {
+                Err(TransferError::DamagedInTransit(path.to_owned()))
+            };
         }
         HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(empty_body)),
         HolderCall::Room { bytes, longest: max_file_len } => {

@@ -12,6 +12,7 @@ use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
 use super::holder::HolderClient;
 use super::placement::Holder;
+use crate::checksums::SliceChecksum;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 
@@ -63,6 +64,11 @@ impl HolderClient {
         }
     }
 
+    /// Whether [`Self::store`] checks the digests of a file of `len` bytes on this node, and not at the member that receives it.
+    pub fn checks_digests_locally(&self, request: &ProxyRequest, len: u64) -> bool {
+        self.is_striped(request, len) || self.holder_of(request, 0..len) == Holder::Local
+    }
+
     fn slice_holder(&self, request: &ProxyRequest, index: u64, slice_len: u64) -> Holder {
         let mut slice_request = request.subrequest(Method::GET, request.headers.clone());
         slice_request.stripe_role = StripeRole::Slice { index, is_use: false };
@@ -89,11 +95,12 @@ impl HolderClient {
     ) -> Result<(), TransferError> {
         let layout =
             self.mirrors.store.new_slice_layout(true).map_err(|_| TransferError::Interrupted)?;
-        let call = |index| HolderCall::StoreStriped {
+        let call = |index, checksum| HolderCall::StoreStriped {
             fields: headers.clone(),
             len,
             slices: (layout.body_id, layout.len),
             index,
+            checksum,
         };
         let mut hasher = BodyHasher::new(digests, len);
         let mut buffered = Bytes::new();
@@ -101,6 +108,7 @@ impl HolderClient {
         for index in 0..len.div_ceil(layout.len) {
             let mut remaining = layout.range(index, len);
             let mut chunks = Vec::new();
+            let mut checksum = SliceChecksum::new();
             while !remaining.is_empty() {
                 if buffered.is_empty() {
                     buffered = body.try_next().await?.ok_or(BundleError::Truncated)?;
@@ -112,16 +120,17 @@ impl HolderClient {
                 );
                 remaining.start += chunk.len() as u64;
                 hasher.update(chunk.clone()).await?;
+                checksum.update(&chunk);
                 chunks.push(Ok(chunk));
             }
             let holder = self.slice_holder(request, index, layout.len);
-            self.send(holder, request, &call(Some(index)), Some(stream::iter(chunks).boxed()))
-                .await?;
+            let call = call(Some(index), Some(checksum.take()));
+            self.send(holder, request, &call, Some(stream::iter(chunks).boxed())).await?;
             holders.insert(holder);
         }
         hasher.verify(request.original.path_and_query.path()).await?;
         for holder in holders {
-            self.send(holder, request, &call(None), None).await?;
+            self.send(holder, request, &call(None, None), None).await?;
         }
         Ok(())
     }
