@@ -18,12 +18,10 @@ use super::verify_report::{
 use crate::error::KeepError;
 use crate::fault::KeepFault;
 use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
-use crate::keep::KeptVersions;
+use crate::keep::{Keeps, KeptVersions};
 use crate::ledger::LEDGER_STEM;
 use crate::service::Artifacts;
 
-/// The number of files that a cluster verifies concurrently. Each has a long call at every member, and clients need calls too.
-const CLUSTER_CONCURRENT_CHECKS: usize = 4;
 /// Maximum number of files that a single node verifies concurrently. Each takes about 5 MiB of buffers.
 const MAX_CONCURRENT_CHECKS: usize = 16;
 /// The number of versions that are requested as by a client within the timeout of one inventory scan.
@@ -231,7 +229,7 @@ impl Verification {
             (stem, check)
         });
         let concurrency = if keeps.cluster().is_some() {
-            CLUSTER_CONCURRENT_CHECKS
+            Keeps::CLUSTER_CONCURRENT_CHECKS
         } else {
             // With more files than cores, a batch is ready whenever a core has hashed the previous one.
             let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -11,7 +11,7 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{Completeness, StemSummary};
 use straightway_proxy::transfer::ImportPlacement;
 use straightway_proxy::{Proxy, ResponseStore, Routes, redacted};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use super::lease::{CommandLease, LocalLeases};
@@ -54,9 +54,14 @@ pub struct Keeps {
     /// Makes a command's free-space check and the reservation of that space atomic with respect to other commands.
     reservation_lock: Mutex<()>,
     leases: Arc<LocalLeases>,
+    /// Bounds the files that imports and repairs read back at once in a cluster.
+    pub(super) read_back_permits: Semaphore,
 }
 
 impl Keeps {
+    /// The number of files that a cluster checks concurrently. Each has a long call at every member, and clients need calls too.
+    pub(crate) const CLUSTER_CONCURRENT_CHECKS: usize = 4;
+
     pub(crate) async fn open(ledger: Arc<SiteLedger>) -> Arc<Self> {
         let members = Arc::new(MemberCaches {
             storage: ledger.copy.storage.clone(),
@@ -75,6 +80,7 @@ impl Keeps {
             members,
             replicator,
             reservation_lock: Mutex::default(),
+            read_back_permits: Semaphore::new(Self::CLUSTER_CONCURRENT_CHECKS),
         })
     }
 

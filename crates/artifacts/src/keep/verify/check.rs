@@ -55,6 +55,10 @@ impl StemCheck {
 impl Keeps {
     /// Asks each reachable member to read its objects under the key prefix `stem` from disk, and to drop objects with bad checksums.
     pub(crate) async fn read_back(&self, stem: &str, progress: &ReadProgress<'_>) -> StemCheck {
+        let _permit = match self.cluster() {
+            Some(_) => self.read_back_permits.acquire().await.ok(),
+            None => None,
+        };
         let mut check = StemCheck::default();
         self.read_back_among(&self.reachable_members(), stem, &[], progress, &mut check).await;
         check
