@@ -357,9 +357,11 @@ impl Client {
         }
     }
 
-    /// Asks the node to switch the connection of a `POST` to `protocol`. Returns `None` after any other response.
+    /// Asks the node to switch the connection of a `POST` to `protocol`. Returns `None` if the node or a proxy cannot do that, and
+    /// [`ClientError::Refused`] with `key` if the node refuses the request itself.
     pub(crate) async fn upgrade(
         &self,
+        key: &str,
         path: &str,
         protocol: &'static str,
     ) -> Result<Option<TokioIo<Upgraded>>, ClientError> {
@@ -367,8 +369,14 @@ impl Client {
             (header::CONNECTION, HeaderValue::from_static("Upgrade")),
             (header::UPGRADE, HeaderValue::from_static(protocol)),
         ]);
-        let Reply { upgrade, authority, .. } = self.send(Method::POST, path, headers, None).await?;
-        let Some(upgrade) = upgrade else { return Ok(None) };
+        let reply = self.send(Method::POST, path, headers, None).await?;
+        // An older node does not know the parameters, and a node behind some proxies does not get the headers.
+        if reply.header(header::CONTENT_TYPE) == Some("application/problem+json")
+            && ![StatusCode::BAD_REQUEST, StatusCode::UPGRADE_REQUIRED].contains(&reply.status)
+        {
+            return Err(error_from_reply(Method::POST, key, reply).await);
+        }
+        let Reply { upgrade: Some(upgrade), authority, .. } = reply else { return Ok(None) };
         let connection =
             upgrade.await.map_err(|source| ClientError::Broken { authority, source })?;
         Ok(Some(TokioIo::new(connection)))

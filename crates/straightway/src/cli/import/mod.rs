@@ -154,7 +154,7 @@ impl ImportArgs {
         if let Some(head) = source.contents().filter(|_| silent_address.is_none()).map(head_of) {
             let seals = if source.has_seals() { "&seals=true" } else { "" };
             let target = format!("{target}&head_bytes={}{seals}", head.len());
-            if let Some(connection) = client.upgrade(&target, IMPORT_PROTOCOL).await? {
+            if let Some(connection) = client.upgrade(&name, &target, IMPORT_PROTOCOL).await? {
                 return spawn_blocking(move || {
                     answer_reads(connection, name, &head, &source, &bar)
                 })

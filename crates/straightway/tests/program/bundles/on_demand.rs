@@ -202,3 +202,19 @@ fn a_node_that_does_not_upgrade_gets_a_stream() {
     done(command.output().unwrap());
     assert_eq!(node.count(|asked| asked.field("content-type") == Some("application/x-tar")), 1);
 }
+
+#[test]
+fn a_busy_node_gets_no_stream() {
+    let node = Origin::answering(|asked| {
+        if asked.target.contains("head_bytes") {
+            Reply::status(503).with("content-type: application/problem+json")
+        } else {
+            Reply::ok("{}")
+        }
+    });
+    let url = node.url();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    command.args(["--url", &url, "--admin-url", &url, "import", super::SAMPLE]);
+    assert_refused(&command.output().unwrap(), "503");
+    assert_eq!(node.count(|asked| asked.field("content-type") == Some("application/x-tar")), 0);
+}
