@@ -16,6 +16,8 @@ pub(crate) enum Benchmark {
     Installs,
     /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root
     Cold,
+    /// The cost of a GiB in warm, verify, export, import and PUT, beside openssl, tar and cat
+    Commands,
     /// 1.5 million small objects: memory, restart, lists and purges
     Keys,
     /// The ledger of a large site: keeping and exporting packages, removing a model, and a start
@@ -57,6 +59,7 @@ impl Benchmark {
             }
             Self::Node
             | Self::Cold
+            | Self::Commands
             | Self::Keys
             | Self::Ledger
             | Self::Mirror
@@ -85,6 +88,7 @@ impl Benchmark {
             Self::Node
                 | Self::Installs
                 | Self::Cold
+                | Self::Commands
                 | Self::Keys
                 | Self::Ledger
                 | Self::Mirror

@@ -1,7 +1,9 @@
 //! Installs, starts and measures the servers of the benchmarks in `bin/`.
 pub mod group;
+pub mod hub;
 pub mod install;
 pub mod load;
+pub mod model;
 pub mod options;
 pub mod processes;
 mod scratch;

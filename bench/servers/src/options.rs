@@ -2,7 +2,7 @@
 use std::path::PathBuf;
 use std::{env, fs, io};
 
-/// The flags of `mirror` and `weights`.
+/// The flags of `commands`, `mirror` and `weights`.
 #[derive(Clone)]
 pub struct Options {
     /// The node's program.

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use bench_servers::model::{MODEL, Model};
 use bench_servers::processes::{self, median};
 use bench_servers::sys;
 use straightway_testing::holds_within;
 
-use crate::model::{MODEL, Model};
 use crate::servers::{KEY_ID, SECRET, Server};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/weights/client.py");

@@ -2,11 +2,11 @@
 use std::io;
 use std::path::Path;
 
+use bench_servers::hub::Hub;
+use bench_servers::model::Model;
 use bench_servers::options::Options;
 
 use crate::client::{ActionTimes, Client, ClientAction};
-use crate::hub::Hub;
-use crate::model::Model;
 use crate::servers::Server;
 use crate::{programs, turns};
 

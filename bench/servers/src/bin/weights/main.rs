@@ -2,9 +2,7 @@
 //!
 //! bench/README.md has the method and the goals.
 mod client;
-mod hub;
 mod load;
-mod model;
 mod programs;
 mod servers;
 mod xet;

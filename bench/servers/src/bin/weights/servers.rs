@@ -4,13 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
+use bench_servers::hub::Hub;
+use bench_servers::model::{MODEL, Model};
 use serde_json::json;
 use straightway_testing::http::Client;
 use straightway_testing::{Node, Process, quiet_port};
 use tempfile::TempDir;
-
-use crate::hub::Hub;
-use crate::model::{MODEL, Model};
 
 pub const KEY_ID: &str = "team";
 pub const SECRET: &str = "the-secret-of-the-benchmark-client";

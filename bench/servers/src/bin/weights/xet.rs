@@ -2,12 +2,12 @@
 use std::io;
 use std::path::Path;
 
+use bench_servers::hub::Hub;
+use bench_servers::model::{MODEL, Model};
 use bench_servers::options::Options;
 use straightway_testing::http::Incoming;
 
 use crate::client::{ActionTimes, Client, ClientAction};
-use crate::hub::Hub;
-use crate::model::{MODEL, Model};
 use crate::servers::{SECRET, Server};
 use crate::turns;
 
