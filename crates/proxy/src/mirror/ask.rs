@@ -323,7 +323,6 @@ impl<'a> MirrorFetch<'a> {
         }
         self.refuse_web_page(followed.response.status(), &stored_headers).await?;
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
-            // A gateway's page has no digest, and must stay able to revoke a login.
             if self.mirrors.store.has_keeps() && stored_headers.contains_key(DIGEST_HEADER) {
                 self.guard_kept_commit(&stored_headers).boxed().await?;
             }

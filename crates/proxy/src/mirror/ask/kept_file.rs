@@ -97,7 +97,9 @@ impl MirrorFetch<'_> {
     async fn contradicts_kept_commit(&self, headers: &HeaderMap) -> Option<bool> {
         let hub_request = self.hub_request?;
         let HubQuery::File(name) = &hub_request.question else { return None };
-        let commit = hub_request.commit().or_else(|| HubRequest::commit_of(headers))?;
+        // Only the hub states a commit. A gateway's page does not, and must stay able to revoke a login.
+        let stated_commit = HubRequest::commit_of(headers)?;
+        let commit = hub_request.commit().unwrap_or(stated_commit);
         let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
         let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;
         let record = records
