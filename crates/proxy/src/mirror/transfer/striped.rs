@@ -124,7 +124,7 @@ impl HolderClient {
                 chunks.push(Ok(chunk));
             }
             let holder = self.slice_holder(request, index, layout.len);
-            let call = call(Some(index), Some(checksum.take()));
+            let call = call(Some(index), (holder != Holder::Local).then(|| checksum.take()));
             self.send(holder, request, &call, Some(stream::iter(chunks).boxed())).await?;
             holders.insert(holder);
         }
