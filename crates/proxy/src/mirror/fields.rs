@@ -16,7 +16,6 @@ use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header, set_head
 use crate::route::{LocatedResource, Route};
 use crate::upstream::{FollowedResponse, IMMUTABLE_LIFETIME, StatusClass, advisory_headers};
 
-pub(super) const HTML: &str = "text/html";
 /// The headers stored from the final response of a redirect chain. Other headers describe a server or a session, not the content.
 pub(super) const CONTENT_HEADERS: [&str; 8] = [
     "accept-ranges",
@@ -198,12 +197,6 @@ pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -
     let is_from_service =
         |headers: &&HeaderMap| preset_headers.iter().any(|name| headers.contains_key(*name));
     preset.promised_digest(followed.other_server_headers().find(is_from_service)?)
-}
-
-/// Returns `None` if the response states no media type.
-pub(super) fn is_html(headers: &HeaderMap) -> Option<bool> {
-    let media_type = headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?;
-    Some(media_type.trim().eq_ignore_ascii_case(HTML))
 }
 
 /// Whether the response looks like a web page instead of the requested file. A login gateway in front of the service may send such a page

@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::coding;
-use super::fields::is_html;
+use super::media_type::is_html;
 use super::tables::TableCache;
 use crate::cache::kept::REPUBLISHED;
 use crate::cache::response::{ProxyBody, ProxyResponse};

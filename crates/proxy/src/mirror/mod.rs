@@ -44,6 +44,7 @@ mod lfs_links;
 mod links;
 mod lists;
 mod made_pages;
+mod media_type;
 mod member_links;
 pub(crate) mod page_spans;
 mod paths_info;

@@ -4,8 +4,8 @@ use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{FreshnessClass, StorageForm};
 
 use super::MirrorFetch;
-use crate::mirror::fields::{HTML, is_html};
 use crate::mirror::index::IndexReadError;
+use crate::mirror::media_type::{HTML, is_html};
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
 

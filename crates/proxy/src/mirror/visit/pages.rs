@@ -25,10 +25,10 @@ use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
-use crate::mirror::fields::{HTML, is_html};
 use crate::mirror::made_pages::{
     MadePage, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
+use crate::mirror::media_type::{HTML, is_html};
 use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
