@@ -191,14 +191,20 @@ fn a_tag_is_refused_by_an_old_member_and_holds_on_all_if_a_new_one_sets_it() {
     assert_too_old(&site, &["import", bad.bundle.path().to_str().unwrap(), "--dry-run"]);
     assert_too_old(&site, &["confirm"]);
     site.assert_served(None, &good.releases);
-    site.import(NEW, &bad);
     let tagged = &good.releases[..2];
-    for (release, tag) in tagged.iter().zip(["main", "latest"]) {
-        assert_too_old(&site, &["tag", &release.versioned(), tag]);
+    let names = tagged.iter().map(|release| {
+        let rows = site.run(NEW, &["ls", "--json", &release.artifact()]);
+        let rows: serde_json::Value = rows.parse().unwrap();
+        format!("{}@{}", release.artifact(), rows[0]["revision"].as_str().unwrap())
+    });
+    let rollbacks: Vec<_> = names.zip(["main", "latest"]).collect();
+    site.import(NEW, &bad);
+    for (name, tag) in &rollbacks {
+        assert_too_old(&site, &["tag", name, tag]);
     }
     site.assert_served(None, &bad.releases);
-    for (release, tag) in tagged.iter().zip(["main", "latest"]) {
-        site.run(NEW, &["tag", &release.versioned(), tag]);
+    for (name, tag) in &rollbacks {
+        site.run(NEW, &["tag", name, tag]);
     }
     site.assert_served(None, tagged);
     for client in site.clients(None) {
