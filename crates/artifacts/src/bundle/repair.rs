@@ -222,7 +222,7 @@ impl<'a> BundleRepair<'a> {
         for key in [Some(&entry.key), entry.blob.as_ref()] {
             let Some(key) = key else { continue };
             if self.checked_keys.insert(key.clone()) {
-                let check = Box::pin(keeps.read_back(key, &|_| ())).await;
+                let check = Box::pin(keeps.read_back(key)).await;
                 check.covers_all(keeps.local_id()).map_err(|reason| {
                     TransferError::Unverifiable(path.to_owned(), reason.to_string())
                 })?;

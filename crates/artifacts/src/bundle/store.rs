@@ -342,7 +342,7 @@ impl BundleStore {
         {
             return Ok(false);
         }
-        let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
+        let check = Box::pin(self.keeps.read_back(request.key())).await;
         match check.covers_all(self.keeps.local_id()) {
             Ok(true) => self.is_stored(destination).await,
             Ok(false) => self.is_stored_at_holder(destination, false).await,

@@ -107,7 +107,7 @@ impl Verification {
         progress: &VerifyProgress,
     ) -> BoxFuture<'_, Result<VerifyReport, KeepError>> {
         Box::pin(async move {
-            let ledger_check = Box::pin(self.artifacts.keeps.read_back(LEDGER_STEM, &|_| ())).await;
+            let ledger_check = Box::pin(self.artifacts.keeps.read_back_now(LEDGER_STEM)).await;
             let ledger = LedgerFinding::of(&ledger_check, self.artifacts.ledger.is_lost());
             self.check(self.due_stems(&self.selected_versions), progress).await;
             Box::pin(self.repair()).await;

@@ -54,13 +54,18 @@ impl StemCheck {
 
 impl Keeps {
     /// Asks each reachable member to read its objects under the key prefix `stem` from disk, and to drop objects with bad checksums.
-    pub(crate) async fn read_back(&self, stem: &str, progress: &ReadProgress<'_>) -> StemCheck {
+    pub(crate) async fn read_back(&self, stem: &str) -> StemCheck {
         let _permit = match self.cluster() {
             Some(_) => self.read_back_permits.acquire().await.ok(),
             None => None,
         };
+        self.read_back_now(stem).await
+    }
+
+    /// Like [`Self::read_back`], but does not queue behind the files of imports and repairs. The caller must bound its concurrency.
+    pub(crate) async fn read_back_now(&self, stem: &str) -> StemCheck {
         let mut check = StemCheck::default();
-        self.read_back_among(&self.reachable_members(), stem, &[], progress, &mut check).await;
+        self.read_back_among(&self.reachable_members(), stem, &[], &|_| (), &mut check).await;
         check
     }
 
