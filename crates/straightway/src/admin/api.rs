@@ -53,7 +53,7 @@ straightway admin listener
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
 /api/prune            POST a JSON object with names, keep_last or unused_for_ms: plans the removal of old versions
 /api/tags             POST a JSON object with name and tag: points that branch or tag at a kept version
-/api/verify           POST a JSON object with names: checks and mends their replicas; the answer is lines of JSON
+/api/verify           POST a JSON object with names: checks and repairs their replicas; the answer is lines of JSON
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/choices          POST says that models are complete with the files that they have; GET with ?name= lists the kept files of a branch
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
