@@ -18,6 +18,8 @@ const ADMIN: &str = "127.0.0.1:18402";
 const CACHE_BYTES: u64 = 4 << 30;
 /// The node counts as idle once it has used no CPU time for this long.
 const REST: Duration = Duration::from_millis(500);
+/// The node pauses between two checks of kept files, so it may look idle for this long before it checks new keeps.
+const CHECK_PAUSE: Duration = Duration::from_secs(20);
 /// The scrubber has begun this long after a start.
 const FIRST_SCRUB: Duration = Duration::from_secs(20);
 const IDLE_TIME: Duration = Duration::from_mins(1);
@@ -92,10 +94,18 @@ fn keep_and_export(count: usize) {
         .collect();
     let lock = format!(r#"{{"lockfileVersion":3,"packages":{{{}}}}}"#, entries.join(","));
     fs::write(folder.join("package-lock.json"), lock).expect("room for a file");
-    for words in ["warm --keep forever", "export -o bundle.tar"] {
+    let measure = |words: &str| {
         let seconds = node.run(folder, &format!("{words} --file package-lock.json"));
         println!("| `{words}` | {count} | {seconds:.2} |");
-    }
+    };
+    measure("warm --keep forever");
+    let before = node.cpu_seconds_at_rest();
+    std::thread::sleep(CHECK_PAUSE);
+    println!(
+        "| later checks of the keeps | {count} | {:.2} |",
+        node.cpu_seconds_at_rest() - before
+    );
+    measure("export -o bundle.tar");
 }
 
 fn remove_and_start(in_a_bundle: usize) {
