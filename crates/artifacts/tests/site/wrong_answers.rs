@@ -42,6 +42,23 @@ fn a_kept_commit_outlasts_other_bytes_at_the_hub() {
 }
 
 #[test]
+fn a_kept_layer_outlasts_other_bytes_at_the_registry() {
+    let image = Repository::Image;
+    after_keep(image, Step::Republish(image.version(0), Rebuild::Bytes, PURGE));
+}
+
+#[test]
+fn a_pulled_layer_that_an_import_has_kept_outlasts_other_bytes_at_the_registry() {
+    let imported = Repository::Image.version(1);
+    let steps = vec![
+        Step::Run(0, Command::Warm(Target::Tag(Repository::Image), HoldTime::Minute)),
+        Step::Run(0, Command::UpdateKept(imported)),
+        Step::Republish(imported, Rebuild::Both, PURGE),
+    ];
+    passes(online_site(1), steps);
+}
+
+#[test]
 fn a_private_tarball_outlasts_a_build_of_another_media_type() {
     let _alone = ONE_TEST.lock();
     let site = Site::start(online_site(1)).expect("a node");

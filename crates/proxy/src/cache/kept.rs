@@ -15,6 +15,7 @@ use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
+use crate::request::mirrored::MirrorStep;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::StatusClass;
 
@@ -22,14 +23,18 @@ use crate::upstream::StatusClass;
 pub(crate) const REPUBLISHED: &str = "the service has changed a kept file; the node stores no other bytes for it until its keep ends or you remove it";
 
 impl HttpCache {
-    /// Whether `request` is for a kept file whose bytes the service must not replace. Blobs need no such care, because their key is their
-    /// digest.
+    /// Whether `request` is for a kept file whose bytes the service must not replace, or for the name entry that leads to a kept
+    /// blob. The blob itself needs no such care, because its key is its digest.
     pub(crate) fn is_fixed(&self, request: &ProxyRequest) -> bool {
-        request.mirror_request.as_ref().is_some_and(|step| {
-            step.form() == StorageForm::File
-                && step.class() == FreshnessClass::Immutable
-                && step.resource().digest.is_none()
-        }) && !request.is_for_shared_body()
+        let Some(step) = &request.mirror_request else { return false };
+        if step.resource().digest.is_some() {
+            return step.form() == StorageForm::Blob
+                && matches!(step.step, MirrorStep::Name)
+                && self.store.is_kept_anywhere(request.key());
+        }
+        step.form() == StorageForm::File
+            && step.class() == FreshnessClass::Immutable
+            && !request.is_for_shared_body()
             && self.store.is_kept_anywhere(request.key())
             && self.record_source().is_some_and(|source| source.is_held(request.key()))
     }

@@ -5,9 +5,10 @@
 //! | may read the kept file | the kept file |
 //! | has no proof for it, or the file is lost | the service's bytes, which are not stored if they contradict a record |
 //!
-//! A commit cannot change, so for all clients a hub that contradicts a kept one has failed.
+//! A commit cannot change, so for all clients a hub that contradicts a kept one has failed. Neither can a path with a digest, so its
+//! name entry goes on leading to the kept blob.
 use http::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{HubQuery, HubRequest};
@@ -16,9 +17,11 @@ use super::MirrorFetch;
 use crate::logged::LoggedResult as _;
 use crate::mirror::fields::forbid_storing;
 use crate::mirror::index::IndexReadError;
-use crate::mirror::reader::MirrorReader;
+use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::mirror::recorded::{RecordReader, file_len, is_other_file};
-use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, WITNESS_HEADER, set_header};
+use crate::request::mirrored::{
+    DIGEST_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, name_grants_access, set_header,
+};
 use crate::upstream::OriginError;
 
 impl MirrorFetch<'_> {
@@ -30,6 +33,9 @@ impl MirrorFetch<'_> {
         request_etag: Option<&HeaderValue>,
     ) -> Result<bool, IndexReadError> {
         let Self { mirrors, request, mirror_request, .. } = *self;
+        if mirror_request.resource().digest.is_some() {
+            return self.guard_kept_blob(headers, request_etag).await;
+        }
         let reader = MirrorReader::for_step(mirrors, request, mirror_request);
         let records = RecordReader::load(reader, &mirror_request.located.place).await;
         let recorded =
@@ -41,9 +47,7 @@ impl MirrorFetch<'_> {
         // A gateway revokes a login by answering with a page of its own.
         if mirror_request.is_private()
             && (ResponseDirectives::of(headers, &[]).no_store
-                || stored.as_ref().is_some_and(|stored| {
-                    is_text(headers) && stored.get(CONTENT_TYPE) != headers.get(CONTENT_TYPE)
-                }))
+                || stored.as_ref().is_some_and(|stored| is_other_text(stored, headers)))
         {
             return Ok(false);
         }
@@ -81,6 +85,40 @@ impl MirrorFetch<'_> {
         Ok(false)
     }
 
+    /// As [`Self::guard_kept_file`], for the name entry of a blob. With another `ETag` of the service, a new entry would not open the blob.
+    async fn guard_kept_blob(
+        &self,
+        headers: &HeaderMap,
+        request_etag: Option<&HeaderValue>,
+    ) -> Result<bool, IndexReadError> {
+        let Some(stored) = self.stored_headers().await else { return Ok(false) };
+        let may_be_gateway = self.mirror_request.is_private()
+            && (is_other_text(&stored, headers) || file_len(&stored) != file_len(headers));
+        if may_be_gateway || ResponseDirectives::of(headers, &[]).no_store {
+            return Ok(false);
+        }
+        let Some(blob) = self.blob_headers(&stored).await else { return Ok(false) };
+        let opens_blob =
+            |name: &HeaderMap| name.contains_key(DIGEST_HEADER) && name_grants_access(name, &blob);
+        if opens_blob(headers) || !opens_blob(&stored) {
+            return Ok(false);
+        }
+        if stored.get(ETAG) == request_etag { Ok(true) } else { Err(republished_error()) }
+    }
+
+    /// Returns `None` if the blob to which a name entry points is not stored.
+    async fn blob_headers(&self, name: &HeaderMap) -> Option<HeaderMap> {
+        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
+        let path = NodePath {
+            path_and_query: self.request.original.path_and_query.clone(),
+            located: self.mirror_request.located.clone(),
+        };
+        let step = MirrorStep::Body(SharedBodyId::from_headers(name)?);
+        let request = reader.request(&path, step, Method::HEAD, HeaderMap::new());
+        let head = reader.get_stored_for(request).await?.head;
+        (head.status() == StatusCode::OK).then(|| head.into_parts().0.headers)
+    }
+
     /// Fails if the `headers` of a name entry state other bytes for a file of a kept commit.
     pub(super) async fn guard_kept_commit(
         &self,
@@ -98,7 +136,8 @@ impl MirrorFetch<'_> {
         let hub_request = self.hub_request?;
         let HubQuery::File(name) = &hub_request.question else { return None };
         // Only the hub states a commit. A gateway's page does not, and must stay able to revoke a login.
-        let stated_commit = HubRequest::commit_of(headers)?;
+        let stated_commit =
+            HubRequest::commit_of(headers)?;
         let commit = hub_request.commit().unwrap_or(stated_commit);
         let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
         let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;
@@ -129,9 +168,11 @@ fn republished_error() -> IndexReadError {
     IndexReadError::Error(OriginError::ResponseRejected("it differs from the kept file".into()))
 }
 
-fn is_text(headers: &HeaderMap) -> bool {
-    let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+/// Whether the `new` response may be text, and has another media type than the `stored` one.
+fn is_other_text(stored: &HeaderMap, new: &HeaderMap) -> bool {
+    let media_type = new.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     media_type.is_none_or(|name| ["text/", "json", "xml"].iter().any(|part| name.contains(part)))
+        && stored.get(CONTENT_TYPE) != new.get(CONTENT_TYPE)
 }
 
 /// Equal digests prove nothing, because the new one may come from a page on which the node has stated the kept one.
