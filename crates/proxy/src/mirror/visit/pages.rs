@@ -17,9 +17,10 @@ use futures_util::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::record::{
-    PackagePage, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordReason, StoredRecord,
+    PackagePage, PageAddition, PageEdits, PageExcerpt, PageMergeMode, PageWriter, RecordKind,
+    RecordReason, StoredRecord,
 };
-use straightway_mirrors::{Resource, Rewrite, StorageForm};
+use straightway_mirrors::{Resource, Rewrite, StorageForm, UpstreamLocation};
 
 use super::MirrorHandler;
 use super::known::to_stale_response;
@@ -32,6 +33,7 @@ use crate::mirror::media_type::{HTML, is_html};
 use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::MirrorStep;
@@ -88,6 +90,15 @@ impl MirrorHandler<'_> {
                 Some(etag) => vec![SourceVersion::Current(etag.clone())],
                 None => versions_of(vec![self.current_page(None).await?]).await?,
             };
+            // Only in Python can a gateway's page be parsed as that of the package.
+            if records.kind == RecordKind::PyPi
+                && !kept_records.iter().all(|record| self.is_listed_for_all(record))
+            {
+                let page = self.current_page(sources.first()).await?;
+                if !self.is_page_of_package(&records, page).await {
+                    kept_records.retain(|record| self.is_listed_for_all(record));
+                }
+            }
             let (additions, lists_all_files) = self.additions(&records, kept_records, true).await?;
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::AddMissing) };
             let plan = PagePlan::new(PagePurpose::Online, sources, edits);
@@ -132,8 +143,6 @@ impl MirrorHandler<'_> {
     ) -> Option<PagePlan> {
         let is_offline = self.client_request.is_offline();
         let last_page = self.last_page(None).boxed().await;
-        let has_page = last_page.as_ref().is_some_and(|page| !self.is_web_page(page.headers()))
-            || self.has_page_at_former_path().boxed().await;
         let sources: Vec<_> =
             self.imported_document().await.into_iter().chain(last_page).take(max_sources).collect();
         let is_substitute = sources.iter().any(|source| source.is_substitute);
@@ -142,14 +151,11 @@ impl MirrorHandler<'_> {
         }
         let sources = versions_of(sources).await?;
         let mut visible_records = records.all();
-        // List a kept version only for the readers of its page. A private index may store its files on a public host, under paths that
-        // only its page reveals.
-        let scope = self.client_request.route.key_scope();
-        visible_records.retain(|record| {
-            has_page
-                || record.reason == RecordReason::Imported
-                || record.artifact.is_listed_in(&scope)
-        });
+        if !visible_records.iter().all(|record| self.is_listed_for_all(record))
+            && !self.has_page_of_package(records).boxed().await
+        {
+            visible_records.retain(|record| self.is_listed_for_all(record));
+        }
         let (additions, _) = self.additions(records, visible_records, !sources.is_empty()).await?;
         let mut edits =
             PageEdits { is_substitute, additions, ..self.no_edits(PageMergeMode::Override) };
@@ -208,15 +214,35 @@ impl MirrorHandler<'_> {
         is_html(headers) == Some(true) && !self.mirror_request.resource().accept.contains(HTML)
     }
 
-    async fn has_page_at_former_path(&self) -> bool {
+    /// Other versions are listed only for the readers of the package's page. A private index may store its files on a public host, under
+    /// paths that only its page reveals.
+    fn is_listed_for_all(&self, record: &StoredRecord) -> bool {
+        record.reason == RecordReason::Imported
+            || record.artifact.is_listed_in(&self.client_request.route.key_scope())
+    }
+
+    /// Whether the package's page is stored for this client, at the route's path or a former one.
+    async fn has_page_of_package(&self, records: &RecordReader<'_>) -> bool {
         let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
-        for index in indices {
-            let page = self.last_page(Some(index)).await;
-            if page.is_some_and(|page| !self.is_web_page(page.headers())) {
+        for former_links in [None].into_iter().chain(indices.map(Some)) {
+            if let Some(page) = self.last_page(former_links).await
+                && self.is_page_of_package(records, page).await
+            {
                 return true;
             }
         }
         false
+    }
+
+    /// Whether `page` comes from the index, and not from a gateway that has refused the client.
+    async fn is_page_of_package(&self, records: &RecordReader<'_>, page: PageSource) -> bool {
+        if is_html(page.headers()) != Some(true) {
+            return true;
+        }
+        // A dry run has no bodies, and no client gets its result.
+        records.kind == RecordKind::PyPi
+            && (matches!(self.source, StepSource::DryRun(_))
+                || page.beginning().await.is_some_and(|html| is_project_page(records, &html)))
     }
 
     /// Opens the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
@@ -428,4 +454,21 @@ impl MirrorHandler<'_> {
             .extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
         to_stale_response(self.client_request, response)
     }
+}
+
+/// Whether `html` links to a file of the Python project. A page without files must have the tag of PEP 629 or the usual title.
+fn is_project_page(records: &RecordReader<'_>, html: &[u8]) -> bool {
+    let project = &records.name.repository;
+    let text = String::from_utf8_lossy(html).to_ascii_lowercase();
+    if text.contains("pypi:repository-version") || text.contains(&format!("links for {project}")) {
+        return true;
+    }
+    let mut has_file = false;
+    PageExcerpt::new(records.kind).push(html, |entry| {
+        let location = UpstreamLocation { host: None, path: entry.name, query: None };
+        let subject = records.name.kind.subject(&location);
+        has_file |= subject.is_some_and(|subject| subject.repository == *project);
+        false
+    });
+    has_file
 }

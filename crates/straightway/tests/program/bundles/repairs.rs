@@ -187,6 +187,43 @@ fn the_page_of_a_gateway_proves_no_right_to_the_kept_versions_of_a_login() {
 }
 
 #[test]
+fn only_the_page_of_a_python_project_gets_the_kept_wheels_of_a_login() {
+    const WHEEL: &str = "/packages/secret/a-1.0-py3-none-any.whl";
+    let html = |text: &str| Reply::ok(text.to_owned()).with("content-type: text/html");
+    let mut index = Origin::answering(move |asked| match asked.field(LOGIN.0) {
+        _ if asked.target == WHEEL => Reply::ok(pattern(1, 999)),
+        Some("Bearer other-file") => html("<a href=\"/packages/a-2.0.tar.gz\">a-2.0.tar.gz</a>"),
+        Some("Bearer title") => html("<h1>Links for a</h1>"),
+        Some("Bearer tag") => html("<meta name=\"pypi:repository-version\" content=\"1.0\">"),
+        Some(login) if login == LOGIN.1 => html(&format!("<a href=\"{WHEEL}\">a</a>")),
+        _ => {
+            html("<h1>Sign in</h1><a href=\"/vpn-1.0.zip\">VPN</a><a href=\"/simple/a/\">Back</a>")
+        }
+    });
+    let site =
+        Site::connected(&format!("[[route]]\nmirror = 'pypi'\norigin = '{}'\n", index.url()));
+    let get = |login, path: &str| Puller { login, ..site.client() }.get(path).unwrap();
+    let lists_wheel = |login| get(login, "/pypi/simple/a/").text().contains("secret");
+    let path = format!("/pypi{WHEEL}");
+    assert!(lists_wheel(Some(LOGIN.1)));
+    assert_eq!(get(None, &path).status, 200);
+    let keep = json!({ "name": "pypi:a@1.0", "forever": true, "files": [{ "path": path }] });
+    let body = json!({ "host": site.client().host, "keeps": [keep] }).to_string();
+    let mut admin = Client::connect(site.node.admin).unwrap();
+    assert_eq!(
+        admin.request("POST", "/api/keeps", &[], Some(body.as_bytes())).unwrap().status,
+        200
+    );
+    let readers = [LOGIN.1, "Bearer other-file", "Bearer title", "Bearer tag"].map(Some);
+    let strangers = [Some("Bearer stranger"), None];
+    let verdicts = || (readers.map(lists_wheel), strangers.map(lists_wheel));
+    assert_eq!(verdicts(), ([true; 4], [false; 2]));
+    site.run(&["purge", "--all", "--soft", "--yes"]);
+    index.stop();
+    assert_eq!(verdicts(), ([true; 4], [false; 2]), "in an outage");
+}
+
+#[test]
 fn a_bundle_has_no_say_in_who_reads_a_file_that_it_does_not_bring() {
     let large = pattern(1, 100_000);
     let hub = hub(large.clone());
