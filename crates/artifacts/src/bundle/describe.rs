@@ -36,14 +36,19 @@ pub(crate) struct ArtifactReader {
     proxy: Arc<Proxy>,
     operator: BundleOperator,
     holders: HolderClient,
-    /// The stored file from which to read each blob of the bundle, keyed by the blob's hex digest.
-    pub(super) blobs: BlobSources,
     /// Whether verified files are hashed too.
     pub(super) hashes_all: bool,
     pub(super) hashed_bytes: AtomicU64,
 }
 
+/// The stored file from which to read each blob of a bundle, keyed by the blob's hex digest.
 pub(super) type BlobSources = BTreeMap<String, SourceFile>;
+
+/// The part of a bundle that describes one version, and the sources of its blobs.
+pub(crate) struct DescribedArtifact {
+    pub(super) part: LayoutPart,
+    pub(super) sources: BlobSources,
+}
 
 impl ArtifactReader {
     pub(crate) fn new(proxy: &Arc<Proxy>, operator: &BundleOperator) -> Self {
@@ -51,7 +56,6 @@ impl ArtifactReader {
             proxy: proxy.clone(),
             operator: operator.clone(),
             holders: proxy.holders(),
-            blobs: BTreeMap::new(),
             hashes_all: false,
             hashed_bytes: AtomicU64::new(0),
         }
@@ -59,13 +63,13 @@ impl ArtifactReader {
 
     /// Builds the records that describe a stored version. For an image, these are the same records that importing the image would produce.
     pub(crate) async fn build_records(
-        &mut self,
+        &self,
         artifact: &Artifact,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let (site, record) = self.begin_record(artifact)?;
         match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
-                self.build_file_records(&site, record, artifact, false).await
+                Ok(self.build_file_records(&site, record, artifact, false).await?.0)
             }
             ArtifactShape::Image => {
                 let mut layout = LayoutWriter::default();
@@ -88,21 +92,20 @@ impl ArtifactReader {
 
     /// Builds the part of a bundle that describes a version.
     pub(super) async fn build_part(
-        &mut self,
+        &self,
         artifact: &Artifact,
-    ) -> Result<LayoutPart, TransferError> {
+    ) -> Result<DescribedArtifact, TransferError> {
         let mut layout = LayoutWriter::default();
         let (site, mut record) = self.begin_record(artifact)?;
         record.tags.extend(artifact.fallback_for.iter().cloned());
         record.locks.clone_from(&artifact.locks);
         record.add_aliases(artifact.aliases.iter().cloned());
-        let records = match record.kind.shape() {
+        let (records, sources) = match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
                 self.build_file_records(&site, record, artifact, true).await?
             }
             ArtifactShape::Image => {
-                self.add_image(&site, &record, artifact, &mut layout).await?;
-                Vec::new()
+                (Vec::new(), self.add_image(&site, &record, artifact, &mut layout).await?)
             }
         };
         let usual_path = artifact.name.kind.about().path;
@@ -113,7 +116,8 @@ impl ArtifactReader {
             }
             layout.into_part()
         };
-        Ok(spawn_blocking(encode).await.map_err(|_| TransferError::Interrupted)??)
+        let part = spawn_blocking(encode).await.map_err(|_| TransferError::Interrupted)??;
+        Ok(DescribedArtifact { part, sources })
     }
 
     /// Reads a stored file into memory. Fails if the file is unreadable or longer than `max_bytes`.
@@ -157,15 +161,15 @@ impl ArtifactReader {
         Ok((Arc::new(self.proxy.select_mirror(&route_operator, kind, None)?), record))
     }
 
-    /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also registers each stored file as a
+    /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also returns each stored file as a
     /// bundle blob, and computes its SHA-256 if necessary.
     async fn build_file_records(
-        &mut self,
+        &self,
         site: &Arc<TransferMirror>,
         record: ArtifactRecord,
         artifact: &Artifact,
         include_blobs: bool,
-    ) -> Result<Vec<ArtifactRecord>, TransferError> {
+    ) -> Result<(Vec<ArtifactRecord>, BlobSources), TransferError> {
         let rules = record.kind.rules();
         let is_package = record.kind.shape() == ArtifactShape::Package;
         // A package's record lists only stored files. A model's record also lists missing files.
@@ -178,8 +182,9 @@ impl ArtifactReader {
         });
         let described: Vec<_> = describing.buffered(MAX_OPEN_FILES).try_collect().await?;
         let mut files = Vec::new();
+        let mut sources = BlobSources::new();
         for (file, (recorded_file, source)) in listed.into_iter().zip(described) {
-            self.blobs.extend(recorded_file.blob.clone().zip(source));
+            sources.extend(recorded_file.blob.clone().zip(source));
             files.push((file.path.clone(), recorded_file));
         }
         let pages = self.read_pages(site, artifact).await?;
@@ -188,7 +193,7 @@ impl ArtifactReader {
             let pages = choose_pages(&record, &files, pages);
             let mut records = rules.describe(record, files, &pages, &earlier_records);
             records.iter_mut().for_each(ArtifactRecord::clear_readers);
-            records
+            (records, sources)
         })
         .await
         .map_err(|_| TransferError::Interrupted)
@@ -304,12 +309,13 @@ impl ArtifactReader {
 
     /// Adds a container image to the bundle `layout`. The manifests are copied byte for byte, so that the image's digest does not change.
     async fn add_image(
-        &mut self,
+        &self,
         site: &Arc<TransferMirror>,
         image: &ArtifactRecord,
         artifact: &Artifact,
         layout: &mut LayoutWriter,
-    ) -> Result<(), TransferError> {
+    ) -> Result<BlobSources, TransferError> {
+        let mut sources = BlobSources::new();
         let mut left_out = AbsentBlobs::default();
         let mut seen_blobs = BTreeSet::new();
         let mut manifests = BTreeMap::new();
@@ -324,7 +330,7 @@ impl ArtifactReader {
             } else {
                 let source = SourceFile::from_file(site, file);
                 source.open(&self.holders).await.map(drop)?;
-                self.blobs.insert(digest.hex(), source);
+                sources.insert(digest.hex(), source);
             }
         }
         for document in &artifact.documents {
@@ -359,16 +365,17 @@ impl ArtifactReader {
             let version = tag.map_or_else(|| format!("@{digest}"), |tag| format!(":{tag}"));
             layout.add_image(format!("{}{version}", image.repository), media_type, root, &left_out);
         }
-        Ok(())
+        Ok(sources)
     }
 
     /// Reads a blob into `output`, and fails unless it has the right bytes.
     pub(super) async fn read_blob(
         &self,
+        sources: &BlobSources,
         blob: &BundleBlob,
         output: Option<&mut PieceWriter>,
     ) -> Result<FileReading, TransferError> {
-        let source = self.blobs.get(&blob.hex);
+        let source = sources.get(&blob.hex);
         let source = source.ok_or_else(|| TransferError::Unreadable(blob.digest_text()))?;
         let unchecked_digest = blob.digest().filter(|_| source.checksum.is_none());
         let algorithm = unchecked_digest.as_ref().map(Digest::algorithm);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use straightway_mirrors::bundle::{
     BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
@@ -15,7 +15,7 @@ use straightway_proxy::transfer::TransferError;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::describe::{ArtifactReader, BlobSources, MAX_OPEN_FILES};
+use super::describe::{ArtifactReader, BlobSources, DescribedArtifact, MAX_OPEN_FILES};
 use super::pieces::{BundlePiece, PieceWriter};
 use crate::inventory::Artifact;
 
@@ -26,6 +26,7 @@ const TASK_BYTES: u64 = 1 << 20;
 pub struct BundleExport {
     contents: BundleContents,
     reader: ArtifactReader,
+    sources: BlobSources,
 }
 
 /// Collects the artifacts of a bundle.
@@ -58,29 +59,42 @@ impl ExportBuilder {
         }
     }
 
-    /// Adds all or nothing of `artifact`. Hashes the files whose origin provides no SHA-256. With `reads_all`, it reads the others too,
-    /// because an artifact cannot be left out once the bundle is being written.
+    /// Describes at least the first of `artifacts`, and beside it the next ones that are small. Hashes the files whose origin provides no
+    /// SHA-256.
+    pub(crate) async fn describe_next(
+        &self,
+        artifacts: &[Artifact],
+    ) -> Vec<Result<DescribedArtifact, TransferError>> {
+        let count = batch_len(artifacts.iter().map(|artifact| artifact.files.len()));
+        let mut parts = Vec::new();
+        for artifact in artifacts.iter().take(count) {
+            parts.push(self.reader.build_part(artifact));
+        }
+        join_all(parts).await
+    }
+
+    /// Adds all or nothing of `artifact`. With `reads_all`, it reads the files that are still unread, because an artifact cannot be left
+    /// out once the bundle is being written.
     pub(crate) async fn add(
         &mut self,
         artifact: &Artifact,
+        DescribedArtifact { part, mut sources }: DescribedArtifact,
         reads_all: bool,
     ) -> Result<(), TransferError> {
-        self.reader.blobs.clear();
-        let part = self.reader.build_part(artifact).await?;
-        self.reader.blobs.retain(|hex, _| !self.sources.contains_key(hex));
+        sources.retain(|hex, _| !self.sources.contains_key(hex));
         let mut unread: Vec<_> = part.blobs.iter().filter(|_| reads_all).collect();
         unread.retain(|blob| {
-            self.reader.blobs.get(&blob.hex).is_some_and(|source| source.checksum.is_none())
+            sources.get(&blob.hex).is_some_and(|source| source.checksum.is_none())
                 && !self.earlier_blobs.contains(&blob.hex)
         });
         let reads = stream::iter(0..unread.len()).map(|index| {
             self.reader
-                .read_blob(unread[index], None)
+                .read_blob(&sources, unread[index], None)
                 .map_ok(move |reading| (index, reading.checksum))
         });
         let checked: Vec<_> = reads.buffer_unordered(MAX_OPEN_FILES).try_collect().await?;
         for (index, checksum) in checked {
-            if let Some(source) = self.reader.blobs.get_mut(&unread[index].hex) {
+            if let Some(source) = sources.get_mut(&unread[index].hex) {
                 source.checksum = checksum;
             }
         }
@@ -88,12 +102,12 @@ impl ExportBuilder {
             self.tagged_versions.insert(artifact.versioned_name().to_string().to_ascii_lowercase());
         }
         self.layout.append(part)?;
-        self.sources.extend(std::mem::take(&mut self.reader.blobs));
+        self.sources.extend(sources);
         Ok(())
     }
 
     pub(crate) async fn finish(self) -> Result<BundleExport, TransferError> {
-        let Self { mut reader, layout, sources, earlier_files, tagged_versions, .. } = self;
+        let Self { reader, layout, sources, earlier_files, tagged_versions, .. } = self;
         let earlier_files = earlier_files.into_iter().map(|mut file| {
             // A version without tags repeats none.
             if file.bundle.is_none()
@@ -104,12 +118,21 @@ impl ExportBuilder {
             file
         });
         let earlier_files = earlier_files.collect();
-        reader.blobs = sources;
         let contents = spawn_blocking(|| layout.finish_since(earlier_files))
             .await
             .map_err(|_| TransferError::Interrupted)??;
-        Ok(BundleExport { contents, reader })
+        Ok(BundleExport { contents, reader, sources })
     }
+}
+
+/// The number of leading artifacts that together open at most [`MAX_OPEN_FILES`], or 1 if the first alone has more files.
+fn batch_len(file_counts: impl Iterator<Item = usize>) -> usize {
+    let mut total = 0;
+    let batch = file_counts.take_while(|count| {
+        total += count.max(&1);
+        total <= MAX_OPEN_FILES
+    });
+    batch.count().max(1)
 }
 
 impl std::fmt::Debug for BundleExport {
@@ -180,9 +203,23 @@ impl BundleExport {
     ) -> Result<(), TransferError> {
         for blob in &self.contents.blobs[indices] {
             output.write(EntryName::Blob(blob.hex.clone()).header(blob.len).into()).await?;
-            self.reader.read_blob(blob, Some(&mut output)).await?;
+            self.reader.read_blob(&self.sources, blob, Some(&mut output)).await?;
             output.write(Bytes::from_static(padding(blob.len))).await?;
         }
         output.flush().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_small_artifacts_are_described_side_by_side() {
+        let table: [(&[usize], usize); 5] =
+            [(&[1; 20], 8), (&[0; 20], 8), (&[3, 5, 1], 2), (&[100, 1], 1), (&[1, 100, 1], 1)];
+        for (file_counts, expected) in table {
+            assert_eq!(batch_len(file_counts.iter().copied()), expected, "{file_counts:?}");
+        }
     }
 }

@@ -138,8 +138,17 @@ async fn add_all(
 ) -> Result<BTreeMap<String, String>, KeepError> {
     let mut failures = BTreeMap::new();
     let mut candidate_count = artifacts.len();
-    for artifact in artifacts {
-        let Err(error) = builder.add(&artifact, is_partial).await else { continue };
+    let mut batch = Vec::new().into_iter();
+    for (index, artifact) in artifacts.iter().enumerate() {
+        // A batch ends before its artifacts are added, so that no read is left unpolled meanwhile.
+        if batch.as_slice().is_empty() {
+            batch = builder.describe_next(&artifacts[index..]).await.into_iter();
+        }
+        let outcome = match batch.next().ok_or(TransferError::Interrupted)? {
+            Ok(described) => builder.add(artifact, described, is_partial).await,
+            Err(error) => Err(error),
+        };
+        let Err(error) = outcome else { continue };
         let name = artifact.versioned_name().to_string();
         let reason = match &error {
             TransferError::Interrupted => return Err(error.into()),

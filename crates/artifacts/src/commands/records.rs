@@ -83,7 +83,7 @@ impl Artifacts {
         let Some(proxy) = self.keeps.proxy().filter(|_| !names.is_empty()) else {
             return Ok(Vec::new());
         };
-        let mut reader = ArtifactReader::new(proxy, operator);
+        let reader = ArtifactReader::new(proxy, operator);
         let mut records = Vec::new();
         for mut artifact in self.find_all(names).await? {
             let is_selected = |path: &str| {
