@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 /// Maximum number of blobs in progress. Short ones mostly wait for the journal, and share its writes.
 const MAX_BLOBS: usize = 32;
-/// A blob of this length keeps a core busy. Shorter ones count in proportion.
+/// A blob of this length counts as long. Shorter ones count in proportion.
 const LONG_BLOB_BYTES: u32 = 4 << 20;
 /// Maximum number of long blobs in progress, because each takes about 8 MiB of buffers.
 const MAX_LONG_BLOBS: usize = 8;
@@ -35,9 +35,9 @@ pub(super) async fn for_each_blob<F: Future<Output = Result<(), TransferError>>>
     blobs: Vec<BundleBlob>,
     work: impl Fn(BundleBlob) -> F,
 ) -> Result<(), TransferError> {
-    // More long blobs than cores would gain nothing, and an interruption loses all that are in progress.
+    // A long blob waits for the disk after each slice, so a core needs two. More would only add to what an interruption loses.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let budget = Semaphore::new(cores.clamp(2, MAX_LONG_BLOBS) * LONG_BLOB_BYTES as usize);
+    let budget = Semaphore::new((2 * cores).min(MAX_LONG_BLOBS) * LONG_BLOB_BYTES as usize);
     let first_error = OnceLock::new();
     let run = |blob: BundleBlob| async {
         let weight = u32::try_from(blob.len).unwrap_or(u32::MAX).min(LONG_BLOB_BYTES);
