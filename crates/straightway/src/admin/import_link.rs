@@ -15,10 +15,10 @@ use straightway_artifacts::bundle::{Blake3, BlobSource, SealKey};
 use straightway_mirrors::bundle::{BundleBlob, BundleError};
 use straightway_proxy::transfer::{TransferError, TransferStream};
 use tokio::io::{
-    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter,
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter,
 };
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -64,16 +64,13 @@ impl ImportLink {
             let (reply, bytes) = oneshot::channel();
             let read = PieceRead { part: part.clone(), offset, len, reply };
             let reads = reads.clone();
-            timeout(IDLE_TIMEOUT, async move {
+            // The piece waits behind those of other blobs, so only `receive_pieces` can tell that the command is idle.
+            async move {
                 drop(reads.send(read).await);
-                bytes.await
-            })
+                bytes.await.map_err(|_| TransferError::from(BundleError::Truncated))
+            }
         });
-        let pieces = pieces.buffered(PIECES_AHEAD).map(|piece| match piece {
-            Ok(Ok(bytes)) => Ok(bytes),
-            _ => Err(TransferError::from(BundleError::Truncated)),
-        });
-        pieces.boxed()
+        pieces.buffered(PIECES_AHEAD).boxed()
     }
 }
 
@@ -146,7 +143,7 @@ async fn serve<R: Serialize>(
     receiver.spawn(receive_pieces(input, unanswered));
     let (outcome, ()) = tokio::select! {
         ended = future::try_join(import.map(Ok), send_reads(&mut output, reads, asked)) => ended?,
-        _ = receiver.join_next() => return Err("the connection to the command has ended".into()),
+        _ = receiver.join_next() => return Err("the command has left or is silent".into()),
     };
     let last_line = line_of(&outcome.map_or_else(
         |problem| ImportMessage::Failed {
@@ -189,28 +186,64 @@ async fn send_reads(
     }
 }
 
-/// Hands each piece to its reader, until the command closes the connection or sends bytes that were not asked for.
+/// Hands each piece to its reader, until the command closes the connection, sends bytes that were not asked for, or owes bytes and sends
+/// none for [`IDLE_TIMEOUT`].
 async fn receive_pieces(
-    input: OwnedReadHalf,
+    input: impl AsyncRead + Unpin,
     mut unanswered: mpsc::Receiver<PieceRead>,
 ) -> io::Result<()> {
     let mut input = BufReader::new(input);
-    while !input.fill_buf().await?.is_empty()
-        && let Ok(read) = unanswered.try_recv()
-    {
+    loop {
+        let read = tokio::select! {
+            Some(read) = unanswered.recv() => read,
+            outcome = input.fill_buf() => {
+                outcome?;
+                let Ok(read) = unanswered.try_recv() else { return Ok(()) };
+                read
+            }
+        };
         let mut piece = Vec::with_capacity(read.len).limit(read.len);
         while piece.has_remaining_mut() {
-            if input.read_buf(&mut piece).await? == 0 {
+            if timeout(IDLE_TIMEOUT, input.read_buf(&mut piece)).await?? == 0 {
                 return Ok(());
             }
         }
         drop(read.reply.send(piece.into_inner().into()));
     }
-    Ok(())
 }
 
 fn line_of(message: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut line = serde_json::to_vec(message)?;
     line.push(b'\n');
     Ok(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_command_is_waited_for_and_a_silent_one_is_not() {
+        let (mut command, input) = tokio::io::duplex(PIECE_BYTES);
+        let (reads, unanswered) = mpsc::channel(MAX_QUEUED_READS);
+        tokio::spawn(receive_pieces(input, unanswered));
+        let link = ImportLink { reads, has_seals: false };
+        // Pause: the node asks for nothing while it reads stored files back.
+        sleep(2 * IDLE_TIMEOUT).await;
+        let mut pieces = link.read(BundlePart::Head, 3 * PIECE_BYTES as u64);
+        let send_two = async {
+            for _ in 0..4 {
+                // Pause: each piece takes longer than the timeout.
+                sleep(IDLE_TIMEOUT * 3 / 4).await;
+                command.write_all(&vec![7; PIECE_BYTES / 2]).await.expect("sent");
+            }
+        };
+        let ((), received) = tokio::join!(send_two, pieces.by_ref().take(2).collect::<Vec<_>>());
+        assert!(matches!(received[..], [Ok(_), Ok(_)]));
+        let silent_since = Instant::now();
+        assert!(matches!(pieces.next().await, Some(Err(_))));
+        assert_eq!(silent_since.elapsed(), IDLE_TIMEOUT);
+    }
 }
