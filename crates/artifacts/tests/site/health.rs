@@ -6,11 +6,11 @@ use std::time::Duration;
 use straightway_artifacts::commands::{CheckState, VerifyReport};
 
 use crate::cluster::link::LongWork;
-use crate::scenario::{Command, HoldTime, Setup, Target};
+use crate::scenario::{Command, HoldTime, Setup, Step, Target};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
 use crate::world::service::OPERATOR_LOGIN;
-use crate::{ONE_TEST, offline_site};
+use crate::{ONE_TEST, offline_site, passes};
 
 /// Longer than the pause between two scans for lost files.
 const SCAN_TIME: Duration = Duration::from_secs(40);
@@ -94,6 +94,18 @@ fn each_member_accepts_the_proof_of_another_commit() {
         node.download(gated, path, Some(OPERATOR_LOGIN)).await.map(drop)
     });
     assert_eq!(site.finish(pulling), Some(Ok(())));
+}
+
+#[test]
+fn each_member_names_a_file_that_a_rescue_has_lost() {
+    let import =
+        |number| Command::Import(Repository::Large.version(number), Some(HoldTime::Forever));
+    // The second version has room for one replica. Each export is followed by a look at the health of the next member.
+    for founder in 0..3 {
+        let imports = [0, 2].map(|number| Step::Run(0, import(number)));
+        let exports = [Step::Run(1, Command::ExportKept); 2];
+        passes(offline_site(3), [&imports[..], &[Step::Rescue(founder, 0)], &exports].concat());
+    }
 }
 
 #[test]

@@ -293,7 +293,11 @@ impl Run {
             let may_lag =
                 violations.iter().any(|violation| violation.invariant.may_lag(follows_command));
             match waits.next().filter(|_| may_lag) {
-                Some(wait) => self.site.timeline.pass(wait),
+                Some(wait) => {
+                    self.site.timeline.pass(wait);
+                    // Ask the same member again, so that no other one answers for it.
+                    self.turn -= 1;
+                }
                 None => return Err(combined(violations)),
             }
         }

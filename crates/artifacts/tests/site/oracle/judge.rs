@@ -215,8 +215,9 @@ fn kept_is_served(model: &Model, seen: &Observation, version: Version) -> Result
         let downloads = &view.downloads[&version];
         let list = if view.serves(version) { " without its list" } else { "" };
         let health = if is_named { "names it" } else { "does not name it" };
+        // `health_tells_all` demands the name, because a member learns of another one's finding only at its next poll.
         return Invariant::KeptIsServed.demand(
-            is_named && !model.has_enough_replicas(version, &seen.absent),
+            !model.has_enough_replicas(version, &seen.absent),
             format_args!(
                 "machine {machine} answers {downloads:?} for {version:?}{list}, and health {health}"
             ),
