@@ -2,9 +2,11 @@
 use serde_json::json;
 
 use super::costs::{LONG_TTL, mirror_of, office_of};
-use super::node::Mirror;
+use super::node::{ALWAYS_ASKS, Mirror};
 use crate::origins::Reply;
 use crate::origins::public_hub::{PublicHub, commit_id};
+use crate::origins::pulls::Puller;
+use crate::origins::site::Site;
 use crate::process::Client;
 
 const ANN: [&str; 1] = ["authorization: Bearer ann"];
@@ -90,6 +92,24 @@ fn lose_kept_model(bobs_file: &str) {
     mirror.expire("");
     let requests = [(&*file, ANN), (bobs_file, BOB), (&*file, ANN)];
     assert_eq!(requests.map(|(file, login)| mirror.get(file, &login).status), [200, 200, 404]);
+}
+
+#[test]
+fn a_gateways_page_revokes_a_kept_commit_although_its_etag_looks_like_a_digest() {
+    let hub = gated_hub();
+    let site = Site::connected(&(hub.route("huggingface") + ALWAYS_ASKS));
+    let mut keep = site.command(&["warm", "--keep", "forever", "huggingface:org/m"]);
+    assert!(keep.env("HF_TOKEN", "ann").output().unwrap().status.success());
+    let gets_file = || {
+        let answer = Puller { login: Some("Bearer ann"), ..site.client() }.get(&path("a.bin"));
+        answer.is_ok_and(|answer| answer.body == b"a.bin")
+    };
+    assert!(gets_file());
+    hub.origin.otherwise(|_| {
+        let page = Reply::ok("<h1>Sign in</h1>").with("content-type: text/html");
+        page.with(format!("etag: \"{}\"", "a".repeat(64)))
+    });
+    assert!(!gets_file());
 }
 
 #[test]
