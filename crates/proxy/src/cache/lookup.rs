@@ -90,11 +90,15 @@ impl HttpCache {
                     false
                 }
                 // Check for a response that was committed during the disk read, because both the lookup and the in-flight table would miss
-                // it.
-                None => response
-                    .as_ref()
-                    .and_then(CachedResponse::entry)
-                    .is_some_and(|entry| store.has_replaced(entry)),
+                // it. A request that may fetch looks again anyway, once it leads the fetch.
+                None => match response.as_ref().and_then(CachedResponse::entry) {
+                    Some(entry) => store.has_replaced(entry),
+                    None => {
+                        request.directives().only_if_cached
+                            && lookup.variants.is_none()
+                            && store.may_contain(request.key())
+                    }
+                },
             };
             if has_successor {
                 lookup = find_stored(store, request).await;
