@@ -417,7 +417,10 @@ async fn read_page(
     while let Some(bytes) = body.try_next().await.ok()? {
         excerpt.push(&bytes, |entry| std::mem::take(&mut is_first) || names.contains(&entry.name));
         unread_bytes = unread_bytes.checked_sub(bytes.len() as u64)?;
-        tokio::task::yield_now().await;
+        // Yielding wakes another thread, which costs more than reading a short page.
+        if unread_bytes > 0 {
+            tokio::task::yield_now().await;
+        }
     }
     excerpt.finish().filter(|page| unread_bytes == 0 && page.len() as u64 <= max_bytes)
 }
