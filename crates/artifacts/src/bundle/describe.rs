@@ -207,6 +207,11 @@ impl ArtifactReader {
     ) -> Result<Vec<StoredPage>, TransferError> {
         let paths: BTreeSet<_> =
             artifact.documents.iter().map(|document| document.path.clone()).collect();
+        if artifact.name.kind.has_index_pages()
+            && let Some(pages) = self.read_if_all_anonymous(site, artifact, &paths).await
+        {
+            return Ok(pages);
+        }
         let mut pages = Vec::new();
         let mut remaining_bytes = MAX_PAGE_BYTES;
         for path in paths {
@@ -234,6 +239,40 @@ impl ArtifactReader {
             self.mark_anonymous(site, artifact, &mut pages, remaining_bytes).await;
         }
         Ok(pages)
+    }
+
+    /// Reads the pages of a package with one lookup each, if all have the keys of anonymous requests for the host of `site`, as after
+    /// `warm`. Returns `None` if other variants are stored, or if a page cannot be read.
+    async fn read_if_all_anonymous(
+        &self,
+        site: &TransferMirror,
+        artifact: &Artifact,
+        paths: &BTreeSet<String>,
+    ) -> Option<Vec<StoredPage>> {
+        let mut other_keys: BTreeSet<_> =
+            artifact.documents.iter().map(|document| document.key.as_str()).collect();
+        let mut lookups = Vec::new();
+        for path in paths {
+            let mut requests = site.anonymous_requests(path, None);
+            // Pages are merged in order, so use that of `HolderCall::ReadAny`.
+            requests.get_mut(1..)?.sort_by(|a, b| a.key().cmp(b.key()));
+            requests.retain(|request| other_keys.remove(request.key()));
+            lookups.extend(requests.into_iter().map(|request| (path, request)));
+        }
+        if !other_keys.is_empty() {
+            return None;
+        }
+        let mut pages = Vec::<StoredPage>::new();
+        let mut remaining_bytes = MAX_PAGE_BYTES;
+        for (path, request) in lookups {
+            let body = self.holders.ask(&request, HolderCall::Read).await.ok()?;
+            let bytes = read_page(artifact, body, remaining_bytes).await?;
+            if !pages.iter().any(|page| page.path == *path && page.bytes == bytes) {
+                remaining_bytes -= bytes.len() as u64;
+                pages.push(StoredPage { path: path.clone(), bytes, is_anonymous: true });
+            }
+        }
+        Some(pages)
     }
 
     /// Sets `is_anonymous` on each metadata page that is available without credentials. If the cache has a public variant of a page that is

@@ -5,6 +5,7 @@ use std::process::Command;
 use data_encoding::BASE64;
 use serde_json::json;
 use sha2::{Digest as _, Sha512};
+use straightway_testing::http::Client;
 
 use crate::mirrors::Setup;
 use crate::origins::kinds::sha256;
@@ -101,6 +102,28 @@ fn locked_files_reach_an_offline_site_and_no_other_host_is_asked() {
     assert!(absent.status != 200 && absent.header("straightway-transient").is_none());
     assert!(run(&setup, "warm -f uv.lock --platform all --keep 0", 0).contains("1 keep released"));
     assert!(other.lines().is_empty());
+}
+
+#[test]
+fn an_export_reads_each_page_of_a_warmed_package_once() {
+    let (service, setup) = connected();
+    save(&setup, "lock", &npm_lock(&service.url(), TARBALL));
+    run(&setup, "warm -f lock", 0);
+    let reads = || {
+        let stats = Client::connect(setup.node.admin).unwrap().get("/api/stats").unwrap().json();
+        stats["zero_copy"]["pread_reads"].as_u64().unwrap()
+    };
+    let export = || {
+        run(&setup, "export -f lock -o bundle.tar", 0);
+        fs::read(setup.dir.path().join("bundle.tar")).unwrap()
+    };
+    let reads_before = reads();
+    let bundle = export();
+    // Three forms of the page, and the tarball once to hash it and once to send it.
+    assert_eq!(reads() - reads_before, 5);
+    // This client has another host name, so the export has to search for the pages.
+    assert_eq!(setup.get("/npm/left").0, 200);
+    assert!(export() == bundle);
 }
 
 #[test]
