@@ -14,6 +14,9 @@ pub enum KeepError {
     /// The request is invalid. Status 400.
     #[error("{0}")]
     Invalid(String),
+    /// The caller may not do this. Status 403.
+    #[error("{0}")]
+    Forbidden(String),
     /// Nothing matches the name. Status 404.
     #[error("{0}")]
     NotFound(String),

@@ -20,9 +20,14 @@ pub enum KeepFault {
         "its route no longer has the credentials_file, certificate or request_headers that fetched it; restore them, or {REMEDY}"
     )]
     RouteCredentials,
-    /// An own model has taken its name.
-    #[error("an own model of that name hides it; remove one of them with rm")]
-    OwnName,
+    /// An own model, image or package has taken its name.
+    #[error("an own {0} of that name hides it; remove one of them with rm")]
+    OwnName(&'static str),
+    /// It comes from the service, but its route reserves its name.
+    #[error(
+        "own_names reserves its name, and it is no own version; change the rule, or remove the version with rm. An image becomes an own one if you export and import it"
+    )]
+    Reserved,
     /// Its record lists this file, but its keep does not have it.
     #[error(
         "it lacks {0}, which was purged or was not in its bundle; import a complete bundle with --keep, or run warm --keep"

@@ -11,6 +11,7 @@
 //! presets need only [`Preset::about`], [`Preset::client_setting`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
+mod audit;
 pub mod bundle;
 mod digest;
 mod document;
@@ -35,6 +36,7 @@ mod subject;
 mod ties;
 mod xet;
 
+pub use audit::Audit;
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
     DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,

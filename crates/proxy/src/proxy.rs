@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use serde_json::{Value, json};
@@ -27,6 +28,7 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestPrediction, check};
 use crate::logged::LoggedResult as _;
+use crate::mirror::audits;
 use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::document_reader::DocumentError;
 use crate::mirror::for_buckets::StoredFileFilter;
@@ -41,7 +43,7 @@ use crate::mirror::transfer::{
     BUNDLE_CALL_HEADER, BundleOperator, HolderClient, TransferError, TransferMirror,
     handle_member_call,
 };
-use crate::mirror::visit::answer_without_origin;
+use crate::mirror::visit::{answer_without_origin, refuse};
 use crate::mirror::xet::service::{XetService, xet_request};
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};
@@ -55,6 +57,8 @@ use crate::route::{MirrorKeys, Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{BucketPage, OriginClient, OriginError, RequestBody};
+
+const NO_LOGIN_MESSAGE: &str = "this name is not in own_names, so the upload would go to the service; add the name to own_names, or log in to the service with an account of your own";
 
 /// A node's caching reverse proxy: its routes, mirrors and stored responses.
 #[derive(Debug)]
@@ -204,9 +208,9 @@ impl Proxy {
     /// for a response that may be cached. If that origin request fails, this returns [`ProxyError::NoMajority`]. Other errors are returned
     /// unchanged.
     fn refine_error(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
-        use OriginError::{Broken, ImportedModel, Offline, TimedOut, Unreachable};
+        use OriginError::{Broken, Offline, OwnName, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
-            && matches!(**cause, Offline | ImportedModel | Unreachable(_) | TimedOut | Broken(_))
+            && matches!(**cause, Offline | OwnName | Unreachable(_) | TimedOut | Broken(_))
             && !self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
             && (request.preset().is_some()
                 || request.route.settings.offline
@@ -262,9 +266,9 @@ impl Proxy {
             if let Some(response) = answer_without_origin(request, true) {
                 return Ok(response);
             }
-            if self.mirrors.is_about_own_model(request).await {
+            if self.mirrors.is_about_own_name(request).await {
                 let result =
-                    self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
+                    self.mirrors.answer_own_name(request, Some(body), StepSource::Cache).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
             let path = request.original.path_and_query.path();
@@ -281,9 +285,23 @@ impl Proxy {
                 let result = self.mirrors.query_with_fallback(request, body).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
+            let lacks_login =
+                request.route.has_own_names() && !request.headers.contains_key(AUTHORIZATION);
+            if lacks_login && post.is_none() && request.route.is_upload(&request.method, path) {
+                return refuse(request, NO_LOGIN_MESSAGE);
+            }
+            let mut request = request.clone();
+            if self.mirrors.filters_audit(&request) {
+                let Some(filtered) = self.mirrors.without_own_names(&request, body).await else {
+                    return refuse(&request, audits::UNREADABLE_MESSAGE);
+                };
+                (request, body) = filtered;
+            }
+            let request = &request;
             let body = self.mirrors.watch_for_audit(request, body);
             if let Some(post) = post
-                && extensions.get::<ReadOnlyClient>().is_some()
+                && (extensions.get::<ReadOnlyClient>().is_some()
+                    || lacks_login && post != ReadOnlyPost::Plain)
             {
                 return self.mirrors.forward_for_reader(request, post, body).boxed().await;
             }

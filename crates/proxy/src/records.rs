@@ -15,18 +15,22 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Returns the cache key prefixes that each route must use, in the order of `routes`. The entry is `None` if the route is not a mirror.
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>>;
 
-    /// Returns a watch for changes to the records or to the names of locally published models. `None` if this member is not up to date.
+    /// Returns a watch for changes to the records or to the own names. `None` if this member is not up to date.
     /// Does not wait.
     fn watch_changes(&self) -> Option<ChangeSnapshot>;
 
     /// Whether any repository may have records. Does not wait.
     fn has_records(&self) -> bool;
 
-    /// Whether any locally published ("own") model may exist. Lock-free, because every model hub request calls it.
-    fn may_have_own_models(&self) -> bool;
+    /// Whether any own version may exist. Lock-free, because every request of a mirror calls it.
+    fn may_have_own_names(&self) -> bool;
 
-    /// Whether `name` is a locally published ("own") model, which must never be requested from the route's origin.
-    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool>;
+    /// Whether `name` has an own version at the mirror `route`.
+    fn ownership<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+        route: &'a Route,
+    ) -> BoxFuture<'a, Ownership>;
 
     /// Whether the response with the cache key `key` belongs to a file of the ledger that `route` [owns](crate::Routes::owns_file). Does
     /// not wait.
@@ -62,6 +66,17 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Records that a user has lost access to some cached responses, so that all other members and disks remove them. This includes members
     /// and disks that are offline or are restored later. Waits only briefly, and returns `false` if the work continues in the background.
     fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool>;
+}
+
+/// Whose versions a name stands for, according to the ledger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ownership {
+    /// It has no own version.
+    Service,
+    /// It has one, or had one in a ledger that is missing.
+    Own,
+    /// The ledger is out of date or damaged.
+    Unknown,
 }
 
 /// Selects the cached responses that a user may no longer read.

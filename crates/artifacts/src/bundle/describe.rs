@@ -150,7 +150,7 @@ impl ArtifactReader {
         let record = ArtifactRecord {
             tags: artifact.pointers.iter().cloned().collect(),
             mirror: Some(path.clone()),
-            is_own: artifact.is_own_model(),
+            is_own: artifact.is_own(),
             is_extra: main_site.is_ok_and(|main_site| main_site.route().settings.path != *path),
             ..ArtifactRecord::new(
                 kind,
@@ -403,6 +403,9 @@ impl ArtifactReader {
                 manifests.get(digest).ok_or_else(|| TransferError::Unreadable(image.name()))?;
             let version = tag.map_or_else(|| format!("@{digest}"), |tag| format!(":{tag}"));
             layout.add_image(format!("{}{version}", image.repository), media_type, root, &left_out);
+        }
+        if image.is_own {
+            layout.mark_as_own();
         }
         Ok(sources)
     }

@@ -1,12 +1,12 @@
 //! Stores the artifacts of a bundle: first all bodies, and then the name entries (URL-to-file mappings) that make them reachable.
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use straightway_ledger::Text;
+use straightway_ledger::{Item, Text};
 use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
-use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
@@ -24,7 +24,16 @@ use super::store::{BundleStore, UnfinishedKeys};
 use super::update::{UpdatePlan, repository_of, skip_removed};
 use crate::keep::Keeps;
 
-/// A bundle in the middle of an import: its artifact list has been read, but its files are not stored yet.
+/// A bundle of which only the list of artifacts has been read.
+pub(crate) struct ListedBundle<'a> {
+    pub(crate) artifacts: Vec<RecordWithMirror>,
+    digest: String,
+    mode: ImportMode,
+    input: BundleInput<'a>,
+    reused_blobs: Vec<ReusedBlob>,
+}
+
+/// A bundle in the middle of an import: its artifacts are admitted, but its files are not stored yet.
 pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<RecordWithMirror>,
     /// The digest of the bundle, from [`BundleContents::digest`].
@@ -56,25 +65,41 @@ pub fn check_bundle(
     })
 }
 
-impl<'a> OpenBundle<'a> {
-    /// Reads a bundle's metadata, and stops before the first file. With `skips_missing`, a version that needs a missing file from an
-    /// earlier bundle is skipped instead of failing the import.
+impl<'a> ListedBundle<'a> {
+    /// Reads a bundle's metadata, and stops before the first file.
     pub(crate) async fn read(
         proxy: &Proxy,
-        keeps: &Arc<Keeps>,
         operator: &BundleOperator,
         mode: ImportMode,
-        skips_missing: bool,
         stream: TransferStream<'a>,
         source: Option<&'a dyn BlobSource>,
     ) -> Result<Self, TransferError> {
         let (input, contents) = BundleInput::open(mode, stream, source).await?;
         let digest = contents.digest();
         let BundleContents { artifacts, reused: reused_blobs, .. } = contents;
+        let artifacts = find_sites(proxy, operator, artifacts)?;
+        Ok(Self { artifacts, digest, mode, input, reused_blobs })
+    }
+
+    pub(crate) fn is_update(&self) -> bool {
+        !self.reused_blobs.is_empty()
+    }
+
+    /// Compares the bundle with what the site has. With `skips_missing`, a version that needs a missing file from an earlier bundle is
+    /// skipped instead of failing the import. A sender that is not trusted has to send stored files too.
+    pub(crate) async fn open(
+        self,
+        proxy: &Proxy,
+        keeps: &Arc<Keeps>,
+        operator: &BundleOperator,
+        skips_missing: bool,
+        is_trusted: bool,
+    ) -> Result<OpenBundle<'a>, TransferError> {
+        let Self { mut artifacts, digest, mode, input, reused_blobs } = self;
         // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
         let is_for_one_route = operator.route.is_some() && mode == ImportMode::Artifacts;
         let mut store = BundleStore::new(proxy, keeps, is_for_one_route);
-        let mut artifacts = find_sites(proxy, operator, artifacts)?;
+        store.trusts_sender = is_trusted;
         store.record_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &store.holders), operator, &artifacts, &reused_blobs))
@@ -92,7 +117,7 @@ impl<'a> OpenBundle<'a> {
             }
             store.conflicts = Box::pin(Conflicts::find(keeps, &store.holders, &artifacts)).await;
         }
-        Ok(Self {
+        Ok(OpenBundle {
             artifacts,
             digest,
             update,
@@ -104,7 +129,9 @@ impl<'a> OpenBundle<'a> {
             reused_blobs,
         })
     }
+}
 
+impl OpenBundle<'_> {
     /// The keys of the kept files that [`Self::finish`] replaces.
     pub(crate) fn replaced_keys(&self) -> &HashSet<Text> {
         &self.store.conflicts.kept_keys
@@ -189,8 +216,19 @@ impl<'a> OpenBundle<'a> {
         let ledger = self.store.keeps.ledger.read();
         let removals = PastRemovals::of(&ledger);
         report.skipped_tags = self.update.skip_removed_tags(&ledger, &mut self.artifacts);
+        let own_artifacts = self.artifacts.iter().filter(|(_, record)| record.is_own);
+        let own_names: BTreeSet<_> =
+            own_artifacts.map(|(site, record)| repository_of(site, record)).collect();
         for (site, record) in &mut self.artifacts {
             let repository = repository_of(site, record);
+            let is_own_name = own_names.contains(&repository)
+                || ledger.is_own_name(&repository)
+                || site.route().reserves(&repository.name);
+            let is_own = record.is_own
+                || ledger
+                    .item(&repository.version(record.version.as_str()))
+                    .is_some_and(Item::is_own);
+            report.hidden.extend((is_own_name && !is_own).then(|| record.name()));
             if !moves_tags {
                 let stays = |tag: &String| {
                     ledger.tag(&repository, tag).all(|entry| *entry.version == *record.version)
@@ -221,6 +259,14 @@ pub(super) fn find_sites(
         record.clear_readers();
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let route = site.route().clone();
+        // An image that was built to be pushed has the node's own host in its name.
+        if let Some((_, name)) = record.repository.split_once('/')
+            && record.kind.shape() == ArtifactShape::Image
+            && route.reserves(name)
+            && image_name(&site, &record).is_none()
+        {
+            record.repository = String::from(name);
+        }
         let path = record.mirror.clone().unwrap_or_default();
         let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
             && record.index.is_none()

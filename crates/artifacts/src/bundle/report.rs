@@ -25,6 +25,8 @@ pub struct ImportReport {
     pub skipped_tags: BTreeSet<String>,
     /// The removed versions, branches and tags that the import brings back.
     pub restored: BTreeSet<String>,
+    /// The versions of the service that clients do not get, because their names are reserved or own ones.
+    pub hidden: BTreeSet<String>,
     /// The versions of which a repair has replaced files.
     pub repaired: BTreeSet<String>,
     /// The versions that still lack files after a repair, although the bundle lists those.
@@ -47,9 +49,12 @@ pub struct ImportedArtifact {
     pub bytes: u64,
     /// Whether the bundle contains all files of the artifact, except those that were deliberately omitted.
     pub complete: bool,
-    /// Whether this is a model that was imported from a local folder and exists at no origin.
+    /// Whether this is an own version, which exists at no origin.
     #[serde(skip)]
     pub is_own: bool,
+    /// Whether the import keeps it even if it was given no time.
+    #[serde(skip)]
+    pub is_kept_by_default: bool,
     /// The number of files that were deliberately omitted, such as the layers of other platforms.
     pub omitted_files: usize,
     /// The number of signatures and OCI referrers attached to an image.
@@ -90,6 +95,7 @@ impl ImportedArtifact {
             omitted_files: artifact.files.len() - artifact.chosen_files().count(),
             attachments: artifact.signatures.len() + artifact.referrers.len(),
             is_own: artifact.is_own,
+            is_kept_by_default: false,
             index: artifact.index.clone(),
             mirror: artifact.mirror.clone(),
             complete: artifact.chosen_files().all(|file| file.blob.is_some()),

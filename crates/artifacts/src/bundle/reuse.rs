@@ -43,7 +43,7 @@ pub(super) fn site_for(
 
 /// Returns an image's repository name in the mirror's canonical form. Bundles from other tools may include the registry host or omit
 /// `library/`.
-pub(super) fn image_name(site: &TransferMirror, record: &ArtifactRecord) -> Option<String> {
+pub(crate) fn image_name(site: &TransferMirror, record: &ArtifactRecord) -> Option<String> {
     let file = record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image)?;
     KeepablePath::relative_to(site.route(), &record.path_of(file))?.repository()
 }

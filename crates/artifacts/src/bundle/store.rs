@@ -36,6 +36,8 @@ pub(super) struct BundleStore {
     known_keys: HashSet<String>,
     /// Whether the operator has restricted the import to one route, so that no other route may serve the imported files.
     is_for_one_route: bool,
+    /// Whether the sender may name a stored file without sending it. Otherwise a digest would open other people's files to it.
+    pub(super) trusts_sender: bool,
     /// The responses to store for each blob, keyed by the blob's hex digest.
     pub(super) bodies: BTreeMap<String, Vec<ImportDestination>>,
     pub(super) conflicts: Conflicts,
@@ -53,6 +55,7 @@ impl BundleStore {
             keeps: keeps.clone(),
             known_keys: HashSet::new(),
             is_for_one_route,
+            trusts_sender: true,
             bodies: BTreeMap::new(),
             conflicts: Conflicts::default(),
             keys_with_credentials: HashSet::new(),
@@ -139,10 +142,11 @@ impl BundleStore {
         let store = |blob: BundleBlob| {
             async move {
                 let rest = self.skip_intact(self.destinations(&blob)).await?;
-                if rest.is_empty() {
+                if rest.is_empty() && self.trusts_sender {
                     return Ok(());
                 }
-                let sealed_hash = source.sealed_hash(&blob).await;
+                let sealed_hash =
+                    if self.trusts_sender { source.sealed_hash(&blob).await } else { None };
                 let bytes =
                     self.conflicts.guard(&self.keeps, artifacts, &blob, source.open(&blob).await?);
                 self.write_copies(&blob, rest, bytes, sealed_hash, unfinished_keys).await

@@ -186,6 +186,9 @@ pub struct LedgerStatus {
     pub(crate) is_stored: bool,
     /// The member's time of day, in milliseconds since the Unix epoch.
     pub(crate) time_ms: u64,
+    /// Whether the member's release knows own images and packages.
+    #[serde(default)]
+    pub(crate) has_own_packages: bool,
 }
 
 /// A ledger snapshot that an up-to-date member sends to a member that is catching up.

@@ -445,7 +445,7 @@ fn incomplete_error(artifacts: &Artifacts, artifact: &Artifact, kind: RecordKind
     };
     let name = artifact.versioned_name();
     let command =
-        if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };
+        if artifact.route.settings.offline || artifact.is_own() { "import" } else { "warm" };
     let hint = if artifact.files.iter().any(|file| file.is_kept) {
         ""
     } else if artifacts.keeps.versions().until_ms(artifact).is_some() {

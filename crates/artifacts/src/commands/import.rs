@@ -16,14 +16,21 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
 use super::keep::TagSource;
+use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
-use crate::bundle::{BlobSource, BundleRepair, ImportReport, OpenBundle, repository_of};
+use crate::bundle::{
+    BlobSource, BundleRepair, ImportReport, ListedBundle, OpenBundle, RecordWithMirror,
+    repository_of,
+};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
 use crate::keep::{CommandLease, IncompleteBodyPolicy, ResolvedPaths, WantedPaths, resolve};
 use crate::ledger::Requester;
 use crate::service::Artifacts;
 use crate::warm::KeepDuration;
+
+const ONLY_WHOLE_BUNDLES: &str =
+    "only an admin token may import an update, repair files or import blobs alone";
 
 /// How a bundle is imported.
 #[derive(Debug, Clone, Copy)]
@@ -32,9 +39,12 @@ pub struct ImportRequest<'a> {
     pub operator: &'a BundleOperator,
     /// Who has asked for the import.
     pub requester: &'a Requester,
+    /// What the requester may add.
+    pub rights: ImportRights<'a>,
     /// Whether the import stores whole artifacts, or only their blobs.
     pub mode: ImportMode,
-    /// How long to keep the imported files. With `None`, the files are not replicated and may be evicted.
+    /// How long to keep the imported files. With `None`, own images and packages and the models of reserved names are kept for ever.
+    /// Other files are then not replicated, and may be evicted.
     pub keep: Option<KeepDuration>,
     /// An incremental bundle omits files that earlier bundles delivered. If a version needs such a file and the file is missing, `true`
     /// skips that version and `false` fails the import.
@@ -54,6 +64,16 @@ pub enum ImportPurpose {
     PublishRest,
     /// It only replaces lost files of kept versions.
     Repair,
+}
+
+/// Which versions of a bundle get a hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeptPart {
+    AsRequested,
+    /// Those that are kept by default.
+    Own,
+    /// None, although the request asks for it.
+    NoRoom,
 }
 
 impl Artifacts {
@@ -86,6 +106,12 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<(ImportReport, KeepList), KeepError>> {
         Box::pin(async move {
             let source = source.as_deref();
+            let is_trusted = matches!(request.rights, ImportRights::All);
+            if !is_trusted
+                && (request.purpose == ImportPurpose::Repair || request.mode == ImportMode::Blobs)
+            {
+                return Err(KeepError::Forbidden(ONLY_WHOLE_BUNDLES.to_owned()));
+            }
             self.keeps.detect_unreachable().await;
             if request.purpose == ImportPurpose::Repair {
                 let report = Box::pin(self.repair_from(proxy, request, stream, source)).await?;
@@ -94,17 +120,11 @@ impl Artifacts {
             if request.mode == ImportMode::Artifacts {
                 self.keeps.ledger.require_current().await?;
             }
-            let ImportRequest { operator, mode, skips_missing, .. } = request;
-            let mut bundle = Box::pin(OpenBundle::read(
-                proxy,
-                &self.keeps,
-                operator,
-                mode,
-                skips_missing,
-                stream,
-                source,
-            ))
-            .await?;
+            let mut bundle = Box::pin(self.open_bundle(proxy, request, stream, source)).await?;
+            let keeps_only_own =
+                request.keep.is_none() && bundle.artifacts.iter().any(own::is_kept_by_default);
+            let keep = request.keep.or(keeps_only_own.then_some(KeepDuration::Forever));
+            let request = ImportRequest { keep, ..request };
             self.give_main_to_new_models(&mut bundle);
             if request.purpose == ImportPurpose::PublishRest && self.displaces_content(&bundle) {
                 return Err(KeepError::Conflict(
@@ -123,13 +143,22 @@ impl Artifacts {
                 Box::pin(bundle.finish(&unfinished_keys)).await?;
                 return Ok((bundle.settle(false), KeepList::default()));
             }
+            Box::pin(own::discard_namesakes(&self.keeps.ledger, &bundle.artifacts)).await?;
             let (mut lease, mut keep_error) =
                 self.lease_bundle(&wanted_paths(&bundle), request).await?;
-            if let Some(error) = keep_error.take_if(|_| self.displaces_content(&bundle)) {
+            let must_be_kept = bundle.artifacts.iter().any(own::is_kept_by_default);
+            if let Some(error) =
+                keep_error.take_if(|_| must_be_kept || self.displaces_content(&bundle))
+            {
                 lease.end().await;
                 return Err(error.prefixed_with("nothing is imported"));
             }
-            let import = self.import_with_lease(&mut lease, bundle, request, keep_error.is_some());
+            let kept = match () {
+                () if keep_error.is_some() => KeptPart::NoRoom,
+                () if keeps_only_own => KeptPart::Own,
+                () => KeptPart::AsRequested,
+            };
+            let import = self.import_with_lease(&mut lease, bundle, request, kept);
             let outcome = Box::pin(import).await;
             lease.end().await;
             let outcome = outcome?;
@@ -137,6 +166,44 @@ impl Artifacts {
                 Err(error.prefixed_with("the bundle is imported, but not kept, and moves no tag"))
             })
         })
+    }
+
+    /// Reads a bundle's metadata, and applies the rules for own names to it.
+    async fn open_bundle<'a>(
+        &self,
+        proxy: &Proxy,
+        ImportRequest { operator, rights, mode, skips_missing, .. }: ImportRequest<'_>,
+        stream: TransferStream<'a>,
+        source: Option<&'a dyn BlobSource>,
+    ) -> Result<OpenBundle<'a>, KeepError> {
+        let is_trusted = matches!(rights, ImportRights::All);
+        let mut listed = ListedBundle::read(proxy, operator, mode, stream, source).await?;
+        if !is_trusted && listed.is_update() {
+            return Err(KeepError::Forbidden(ONLY_WHOLE_BUNDLES.to_owned()));
+        }
+        if mode == ImportMode::Artifacts {
+            own::admit(&self.keeps.ledger.read(), &mut listed.artifacts, rights)?;
+        }
+        let opening = listed.open(proxy, &self.keeps, operator, skips_missing, is_trusted);
+        let mut bundle = Box::pin(opening).await?;
+        let needs_new_release = |(_, record): &RecordWithMirror| {
+            record.is_own && record.kind.shape() != ArtifactShape::Model
+        };
+        if mode == ImportMode::Artifacts && bundle.artifacts.iter().any(needs_new_release) {
+            self.keeps.ledger.require_own_packages().await?;
+        }
+        if mode == ImportMode::Artifacts {
+            let ledger = self.keeps.ledger.read();
+            own::reconcile(&ledger, &mut bundle.artifacts)?;
+            let new_keys = own::unpublished_keys(&ledger, &bundle.artifacts);
+            if let Some(key) = new_keys.iter().find(|key| bundle.replaced_keys().contains(*key)) {
+                return Err(KeepError::Conflict(format!(
+                    "{} already exists as a kept file of the service; first remove it with rm",
+                    key.rsplit('/').next().unwrap_or(key)
+                )));
+            }
+        }
+        Ok(bundle)
     }
 
     /// Makes the checks and decisions of an import, and changes nothing.
@@ -151,7 +218,7 @@ impl Artifacts {
             room.map_err(|error| error.prefixed_with("the bundle could not be kept"))?;
         }
         Box::pin(bundle.check()).await?;
-        let mut report = bundle.settle(request.purpose == ImportPurpose::Publish);
+        let mut report = settle(&mut bundle, request.purpose == ImportPurpose::Publish);
         if request.mode == ImportMode::Artifacts {
             let mut additions = LedgerAdditions::default();
             for (site, record) in bundle.artifacts {
@@ -243,10 +310,14 @@ impl Artifacts {
         lease: &mut CommandLease,
         mut bundle: OpenBundle<'_>,
         request: ImportRequest<'_>,
-        lacks_room: bool,
+        kept: KeptPart,
     ) -> Result<(ImportReport, KeepList), KeepError> {
+        let lacks_room = kept == KeptPart::NoRoom;
         let keep = request.keep.filter(|_| !lacks_room);
-        if keep.is_none() {
+        let new_keys = own::unpublished_keys(&self.keeps.ledger.read(), &bundle.artifacts);
+        own::await_turn(&self.keeps.ledger, lease.id, &new_keys).await?;
+        own::reconcile(&self.keeps.ledger.read(), &mut bundle.artifacts)?;
+        if keep.is_none() || kept == KeptPart::Own {
             bundle
                 .update
                 .preconditions
@@ -264,7 +335,10 @@ impl Artifacts {
                 Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
             }
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
-            let report = bundle.settle(!lacks_room && request.purpose == ImportPurpose::Publish);
+            // Another publication may have moved `latest` meanwhile.
+            own::reconcile(&self.keeps.ledger.read(), &mut bundle.artifacts)?;
+            let report =
+                settle(&mut bundle, !lacks_room && request.purpose == ImportPurpose::Publish);
             let resolved_paths =
                 resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))
                     .await;
@@ -278,7 +352,9 @@ impl Artifacts {
         let (report, resolved_paths) = lease.renew_during(store_files).await?;
         let mut additions = LedgerAdditions::default();
         let mut keys_with_bodies = BTreeSet::new();
-        for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved_paths) {
+        for (artifact, paths) in bundle.artifacts.into_iter().zip(resolved_paths) {
+            let keep = keep.filter(|_| kept != KeptPart::Own || own::is_kept_by_default(&artifact));
+            let (site, mut record) = artifact;
             let locks = std::mem::take(&mut record.locks);
             let hold = keep.map(|time| hold_of(&record, owner.clone(), time));
             let addition = additions.add_record(
@@ -328,7 +404,7 @@ impl Artifacts {
         Ok(self.keeps.ledger.read().check(&commit)?)
     }
 
-    /// Whether the bundle replaces kept files, or has an own model whose name hides versions of the service, with all their tags.
+    /// Whether the bundle replaces kept files, or has an own version whose name hides versions of the service, with all their tags.
     fn displaces_content(&self, bundle: &OpenBundle<'_>) -> bool {
         let ledger = self.keeps.ledger.read();
         let hides_model =
@@ -343,11 +419,15 @@ impl Artifacts {
     /// otherwise.
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
         let ledger = self.keeps.ledger.read();
-        let tagged_models =
-            bundle.artifacts.iter().filter(|(_, model)| model.is_own && !model.tags.is_empty());
+        let is_own_model =
+            |record: &ArtifactRecord| record.is_own && record.kind.shape() == ArtifactShape::Model;
+        let tagged_models = bundle
+            .artifacts
+            .iter()
+            .filter(|(_, model)| is_own_model(model) && !model.tags.is_empty());
         let mut seen_names: HashSet<_> =
             tagged_models.map(|(_, model)| model.repository.to_ascii_lowercase()).collect();
-        for (site, model) in bundle.artifacts.iter_mut().filter(|(_, model)| model.is_own) {
+        for (site, model) in bundle.artifacts.iter_mut().filter(|(_, model)| is_own_model(model)) {
             if seen_names.insert(model.repository.to_ascii_lowercase())
                 && !ledger.is_own_name(&repository_of(site, model))
             {
@@ -355,6 +435,14 @@ impl Artifacts {
             }
         }
     }
+}
+
+fn settle(bundle: &mut OpenBundle<'_>, moves_tags: bool) -> ImportReport {
+    let mut report = bundle.settle(moves_tags);
+    for (row, artifact) in report.artifacts.iter_mut().zip(&bundle.artifacts) {
+        row.is_kept_by_default = own::is_kept_by_default(artifact);
+    }
+    report
 }
 
 fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {

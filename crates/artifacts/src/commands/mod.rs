@@ -3,7 +3,7 @@
 //!
 //! | file | command |
 //! |---|---|
-//! | `import.rs` | `import` |
+//! | `import.rs`, `own.rs` | `import`, and its rules for own names |
 //! | `keep.rs` | `POST /api/keeps`, and the commit of each command that adds files |
 //! | `choices.rs` | the files that are kept for a branch or tag |
 //! | `records.rs` | the records of stored versions, and `POST /api/choices` |
@@ -27,6 +27,7 @@ mod keep;
 mod kept_names;
 mod locked;
 mod names;
+mod own;
 mod prune;
 mod purge;
 mod records;
@@ -41,6 +42,7 @@ pub use export::{ExportRequest, PreparedExport};
 pub use import::{ImportPurpose, ImportRequest};
 pub use kept_names::KeptNames;
 pub use names::no_match_text;
+pub use own::ImportRights;
 pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow};
 pub use remove::ArtifactRemoval;
 pub use tag::{TagReport, TagRequest};

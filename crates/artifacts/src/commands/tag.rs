@@ -163,7 +163,7 @@ fn kept_item(
     let Some(hold) = item.holds().max_by_key(|hold| hold.end) else { return Ok(None) };
     let obstacle = if !item.is_own() && id.repository().is_some_and(|name| ledger.is_own_name(name))
     {
-        "an own model of that name hides it; remove the own versions first"
+        "an own version of that name hides it; remove the own versions first"
     } else if artifact.has_all_parts() {
         return Ok(Some((item.clone(), hold.clone())));
     } else {

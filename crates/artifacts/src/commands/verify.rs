@@ -329,7 +329,7 @@ impl Verification {
         let name = before.versioned_name().to_string();
         let failure = histories().find_map(|history| history.last.failures.first_key_value());
         let fault = after.and_then(|after| after.fault.as_ref());
-        let needs_import = before.route.settings.offline || before.is_own_model();
+        let needs_import = before.route.settings.offline || before.is_own();
         let has_lost_files = after.is_some_and(|after| after.lost_file_count() > 0);
         let remedy = if needs_import && has_lost_files && state == CheckState::Missing {
             "import it again with --repair".to_owned()

@@ -88,7 +88,7 @@ impl FoundAliases {
 }
 
 fn is_from_hub(artifact: &Artifact) -> bool {
-    artifact.name.kind.is_hub() && !artifact.is_own_model()
+    artifact.name.kind.is_hub() && !artifact.is_own()
 }
 
 /// Returns the cache key of a model repository's API description, if one is stored. Prefers `/revision/main`, which the node itself

@@ -189,7 +189,7 @@ impl Artifact {
     }
 
     /// Whether the model was imported from a local folder, and so exists at no origin.
-    pub fn is_own_model(&self) -> bool {
+    pub fn is_own(&self) -> bool {
         self.records.iter().any(|record| record.is_own)
     }
 

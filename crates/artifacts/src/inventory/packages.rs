@@ -1,5 +1,5 @@
 //! Derives the versions of a package from its stored files. No client needs all files of a version, so only stored files count.
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use straightway_mirrors::record::RecordReason;
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
@@ -46,15 +46,32 @@ pub(super) async fn list_versions(
         .map(|path| repository.path_of(&path.key))
         .collect();
     let mut versions = Vec::new();
-    for (version, files) in files {
+    let own_records = repository.records.iter().filter(|record| record.artifact.is_own);
+    let own_records: HashMap<_, _> =
+        own_records.map(|record| (&record.artifact.version, &record.artifact)).collect();
+    for (version, mut files) in files {
         let mut artifact = repository.empty_artifact(Some(version.clone()));
+        // The service's files and pages of that version may be cached from before, and must not pass for a part of the own one.
+        let own_record = own_records.get(&version);
+        if let Some(record) = own_record {
+            let paths: HashSet<_> = record
+                .files
+                .iter()
+                .map(|file| spelling::path(&record.path_of(file)).into_owned())
+                .collect();
+            files.retain(|(_, path), _| paths.contains(path));
+            if files.is_empty() {
+                continue;
+            }
+        }
         let times = files.values().flatten().map(|(_, result)| result.stored_ms());
         artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
             || public_versions.contains(&version)
             || !repository.preset.has_index_pages();
-        for key in pages.chain(documents.get(&Some(version)).into_iter().flatten()) {
+        let pages = pages.chain(documents.get(&Some(version)).into_iter().flatten());
+        for key in pages.filter(|_| own_record.is_none()) {
             artifact.keys.push(key.key.clone());
             artifact
                 .documents

@@ -32,7 +32,7 @@ impl StoredRepository {
         self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
     }
 
-    pub(super) fn is_own_model(&self) -> bool {
+    pub(super) fn is_own(&self) -> bool {
         self.records.iter().any(|record| record.artifact.is_own)
     }
 

@@ -44,8 +44,8 @@ impl ObservedTagTargets {
 /// the target, rather than the service.
 fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut histories = BTreeMap::<_, Vec<_>>::new();
-    let is_own_model = repository.is_own_model();
-    let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own_model);
+    let is_own = repository.is_own();
+    let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own);
     // Skip packages, because their tags are part of the index page.
     for record in records.filter(|_| repository.preset.has_blobs()) {
         for (tag, target) in &record.tags {
@@ -59,7 +59,7 @@ fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTa
         history.sort_by_key(|(target, _)| Reverse(target.since_ms));
         // A model imported from a local folder never falls back to an earlier version, because it has no origin that would correct the tag
         // later.
-        history.truncate(if is_own_model { 1 } else { usize::MAX });
+        history.truncate(if is_own { 1 } else { usize::MAX });
     }
     histories
 }
@@ -108,7 +108,7 @@ pub(super) fn overriding_ledger_tags(
 ) -> Vec<(String, String)> {
     let overrides = tag_histories(repository).into_iter().filter_map(|(tag, history)| {
         let (target, is_assigned) = history.first()?;
-        let ledger_wins = repository.is_own_model()
+        let ledger_wins = repository.is_own()
             || sent_ms.get(tag).is_none_or(|ms| *is_assigned && *ms < target.since_ms);
         ledger_wins.then(|| (tag.clone(), target.version.clone()))
     });
@@ -147,7 +147,7 @@ pub(super) fn assign_fallbacks(
             .collect();
         let recorded_ms = history
             .first()
-            .filter(|_| !repository.is_own_model())
+            .filter(|_| !repository.is_own())
             .map_or(u64::MAX, |(target, _)| target.since_ms);
         let pulled_indices = sightings
             .versions_since(tag, recorded_ms)

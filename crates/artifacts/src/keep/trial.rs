@@ -88,8 +88,15 @@ impl ClientTrials {
         let mut trial = {
             let ledger = keeps.ledger.read();
             let Some(item) = ledger.item(id).filter(|item| item.is_held()) else { return Ok(()) };
-            if !item.is_own() && id.repository().is_some_and(|name| ledger.is_own_name(name)) {
-                return Err(KeepFault::OwnName.into());
+            if let Some(name) =
+                id.repository().filter(|name| !item.is_own() && ledger.is_own_name(name))
+            {
+                let noun = match name.mirror.preset().and_then(ArtifactShape::of) {
+                    Some(ArtifactShape::Model) => "model",
+                    Some(ArtifactShape::Image) => "image",
+                    _ => "package",
+                };
+                return Err(KeepFault::OwnName(noun).into());
             }
             files = item.files().filter(|file| !file.stored.is_empty()).cloned().collect();
             documents =
@@ -147,6 +154,11 @@ impl<'a> ItemTrial<'a> {
                     _ => KeepFault::Unrouted,
                 }));
             };
+            if !self.is_own
+                && self.id.repository().is_some_and(|name| path.route().reserves(&name.name))
+            {
+                return Err(KeepFault::Reserved.into());
+            }
             route.get_or_insert_with(|| path.route().clone());
             let is_absent = self.absent_names.contains_key(file_name(&file.key));
             let is_needless = if file.role == FileRole::Document {

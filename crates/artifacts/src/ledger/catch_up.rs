@@ -119,6 +119,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
         rank,
         is_stored: copy.is_stored(),
         time_ms: now_ms(),
+        has_own_packages: true,
     }
 }
 
@@ -413,6 +414,7 @@ mod tests {
             rank,
             is_stored: true,
             time_ms: 0,
+            has_own_packages: true,
         };
         let peer = |sync_state, rank| Reported(status(sync_state, rank));
         for (what, sync_state, rank, was_current, first, third, step) in [

@@ -93,7 +93,7 @@ impl ExpectedLedgers {
         self.awaits_any.load(Ordering::Acquire)
     }
 
-    /// Whether `name` is an own name in a missed ledger. That holds at all hubs, because only that ledger knows the mirror's routes.
+    /// Whether `name` is an own name in a missed ledger. That holds at all mirrors, because only that ledger knows the mirror's routes.
     pub(super) fn misses_own_name(&self, ledger: &Ledger, name: &str) -> bool {
         self.may_miss_any()
             && self

@@ -10,7 +10,7 @@ use straightway_cluster::timer::next_check;
 use straightway_ledger::{
     Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
 };
-use straightway_mirrors::Preset;
+use straightway_proxy::Ownership;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::{ChangeCounter, Proxy, ResponseStore};
 use tokio::runtime::Handle;
@@ -397,6 +397,18 @@ impl SiteLedger {
             .ok_or(BEHIND_ERROR)
     }
 
+    /// Fails if a member runs a release that would ask the service for an own image or package.
+    pub(crate) async fn require_own_packages(&self) -> Result<(), KeepError> {
+        let Some(member) = self.member() else { return Ok(()) };
+        let is_older = |(_, peer): &(_, _)| matches!(peer, PeerLedgerStatus::Reported(status) if !status.has_own_packages);
+        if member.peer_statuses().await.iter().any(is_older) {
+            return Err(KeepError::Busy(
+                "own images and packages cannot be imported until all members run this release; upgrade the others",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the wall-clock times of all reachable members in milliseconds, sorted. Callers use the median, so that one wrong clock does
     /// no harm.
     pub(crate) async fn member_clocks_ms(&self) -> Vec<u64> {
@@ -479,30 +491,30 @@ impl SiteLedger {
         !self.is_behind()
     }
 
-    /// Whether the ledger may contain any model imported from a local folder. Lock-free, because every request to a hub mirror calls this.
+    /// Whether the ledger may contain any own version. Lock-free, because every request of a mirror calls this.
     pub(crate) fn may_have_own_names(&self) -> bool {
         self.copy.may_have_own_names() || self.is_behind() || self.expected.may_miss_any()
     }
 
-    /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `mirror_filter`.
-    /// Errs towards `true` if the ledger is out of date or damaged.
-    pub(crate) async fn may_be_own_name(
+    /// Whether `repository` has an own version at one of the mirrors that pass `mirror_filter`.
+    pub(crate) async fn ownership(
         &self,
         repository: &str,
         mirror_filter: impl Fn(&Ledger, &MirrorId) -> bool,
-    ) -> bool {
-        if !self.wait_for_catch_up().await {
-            return true;
-        }
+    ) -> Ownership {
+        let is_current = self.wait_for_catch_up().await;
         let ledger = self.copy.read();
-        let has_name =
-            |mirror: &MirrorId| ledger.is_own_name(&RepositoryId::new(mirror.clone(), repository));
-        ledger.mirrors().any(|mirror| {
-            mirror.preset().is_some_and(Preset::is_hub)
-                && has_name(mirror)
+        let has_name = |mirror: &MirrorId| {
+            ledger.is_own_name(&RepositoryId::new(mirror.clone(), repository))
                 && mirror_filter(&ledger, mirror)
-        }) || has_lost_own_names(&ledger)
-            || self.expected.misses_own_name(&ledger, repository)
+        };
+        if ledger.mirrors().any(has_name) || self.expected.misses_own_name(&ledger, repository) {
+            Ownership::Own
+        } else if !is_current || has_lost_own_names(&ledger) {
+            Ownership::Unknown
+        } else {
+            Ownership::Service
+        }
     }
 
     /// Applies a Raft log entry. Returns `true` if the caller must treat the entry as a missed purge: it could not be applied, and it might

@@ -16,7 +16,8 @@ use straightway_proxy::keep::Completeness;
 use straightway_proxy::probe::InventoryError;
 use straightway_proxy::route::MirrorKeys;
 use straightway_proxy::{
-    ChangeSnapshot, Membership, Proxy, RecordSource, RepositoryRecords, Revocation, Route,
+    ChangeSnapshot, Membership, Ownership, Proxy, RecordSource, RepositoryRecords, Revocation,
+    Route,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -157,15 +158,20 @@ impl RecordSource for Artifacts {
         self.ledger.copy.has_versions() || self.keeps.is_behind()
     }
 
-    fn may_have_own_models(&self) -> bool {
+    fn may_have_own_names(&self) -> bool {
         self.ledger.may_have_own_names()
     }
 
-    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool> {
+    fn ownership<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+        route: &'a Route,
+    ) -> BoxFuture<'a, Ownership> {
         let is_relevant_mirror = move |ledger: &Ledger, mirror: &MirrorId| {
-            has_own_names_of(ledger, mirror, route, &self.keeps.routes())
+            mirror.preset() == Some(name.kind)
+                && has_own_names_of(ledger, mirror, route, &self.keeps.routes())
         };
-        Box::pin(self.ledger.may_be_own_name(&name.repository, is_relevant_mirror))
+        Box::pin(self.ledger.ownership(&name.repository, is_relevant_mirror))
     }
 
     fn belongs_to_route(&self, key: &str, route: &Route) -> bool {

@@ -23,11 +23,6 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         repository,
     )?;
     require(rules.is_version(&record.version), "a version", &record.version)?;
-    require(
-        !record.is_own || record.kind.shape() == ArtifactShape::Model,
-        "an own model",
-        repository,
-    )?;
     if record.tags.len() > MAX_TAGS {
         return Err(BundleError::Oversized(
             truncate_for_message(&record.name()),

@@ -9,6 +9,8 @@ use crate::record::{ArtifactRecord, RecordKind};
 
 /// The annotation in which `docker save` and containerd store an image's full name.
 pub(super) const FULL_NAME_ANNOTATION: &str = "io.containerd.image.name";
+/// The annotation that marks an own image. An image keeps its manifest, so it cannot have a media type for that.
+pub(super) const OWN_ANNOTATION: &str = "vnd.straightway.own";
 
 /// Creates a record, with no files yet, for the image that the `index.json` entry `root` describes. The name and tag come from the entry's
 /// annotations. `version` is the image's digest.
@@ -29,7 +31,8 @@ pub(super) fn new_image_record(
         None => (name, digest.is_none().then_some("latest")),
     };
     let image = ArtifactRecord::new(RecordKind::Docker, repository.to_owned(), version);
-    Ok(ArtifactRecord { tags: tag.map(str::to_owned).into_iter().collect(), ..image })
+    let is_own = annotation(root, OWN_ANNOTATION) == Some("true");
+    Ok(ArtifactRecord { tags: tag.map(str::to_owned).into_iter().collect(), is_own, ..image })
 }
 
 pub(super) fn name_of(root: &Descriptor) -> Option<&str> {

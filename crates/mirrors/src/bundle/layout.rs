@@ -30,6 +30,8 @@ pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json
 /// The config media type of a model that was imported from a local folder and does not exist upstream. The separate type makes older
 /// releases reject the bundle instead of requesting the model from the upstream service.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
+/// The same for an own package.
+pub(super) const OWN_PACKAGE_TYPE: &str = "application/vnd.straightway.own-package.v1+json";
 /// The annotation on an image's index entry that lists the digests of blobs missing from the bundle, separated by commas.
 pub(super) const ABSENT_ANNOTATION: &str = "vnd.straightway.absent";
 /// The annotation that lists the blobs that were left out of the bundle because their platform was not selected. They are a subset of the
@@ -220,7 +222,7 @@ impl ImageParts {
         let blobs = [manifest.config()].into_iter().chain(layers()).map(blob_of);
         parts.blobs = blobs.collect::<Result<_, _>>()?;
         let config_type = manifest.config().media_type().to_string();
-        if config_type == CONFIG_TYPE || config_type == OWN_MODEL_TYPE {
+        if [CONFIG_TYPE, OWN_MODEL_TYPE, OWN_PACKAGE_TYPE].contains(&config_type.as_str()) {
             let title = |layer| annotation(layer, ANNOTATION_TITLE).unwrap_or_default().to_owned();
             parts.titles = Some(layers().map(title).collect());
         } else if config_type.starts_with(VENDOR_TYPE_PREFIX) {

@@ -9,18 +9,19 @@ use serde::Serialize;
 
 use super::blob::BundleBlob;
 use super::checks::{MAX_LOCKS, MAX_TAGS, is_lock_digest};
-use super::descriptor::FULL_NAME_ANNOTATION;
+use super::descriptor::{FULL_NAME_ANNOTATION, OWN_ANNOTATION};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
 use super::images::full_name;
 use super::layout::{
     ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, ImportMode, OMITTED_ANNOTATION, OWN_MODEL_TYPE,
+    OWN_PACKAGE_TYPE,
 };
 use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
 use crate::hub::HubRequest;
-use crate::record::ArtifactRecord;
+use crate::record::{ArtifactRecord, ArtifactShape};
 
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
@@ -70,7 +71,11 @@ impl LayoutWriter {
             let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))
         });
-        let config_type = if artifact.is_own { OWN_MODEL_TYPE } else { CONFIG_TYPE };
+        let config_type = match artifact.kind.shape() {
+            _ if !artifact.is_own => CONFIG_TYPE,
+            ArtifactShape::Model => OWN_MODEL_TYPE,
+            ArtifactShape::Package | ArtifactShape::Image => OWN_PACKAGE_TYPE,
+        };
         let config = self.add_document(to_sorted_json(&artifact)?);
         let manifest = ImageManifestBuilder::default()
             .schema_version(SCHEMA_VERSION)
@@ -120,6 +125,15 @@ impl LayoutWriter {
             [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME_ANNOTATION, full_name(&name))];
         let annotations = name_annotations.into_iter().chain(blob_annotations);
         self.roots.insert(name, descriptor(media_type, root, annotations));
+    }
+
+    /// Marks all images that were added so far as own ones.
+    pub fn mark_as_own(&mut self) {
+        for root in self.roots.values_mut() {
+            let mut annotations = root.annotations().clone().unwrap_or_default();
+            annotations.insert(OWN_ANNOTATION.to_owned(), "true".to_owned());
+            root.set_annotations(Some(annotations));
+        }
     }
 
     /// Validates the artifacts by themselves, so that a bad one can be named and left out of a larger bundle.

@@ -52,10 +52,10 @@ pub struct ArtifactRecord {
     /// True if the version came through a secondary mirror, rather than the node's default mirror of this kind.
     #[serde(default, rename = "extra", skip_serializing_if = "std::ops::Not::not")]
     pub is_extra: bool,
-    /// True for a model imported from a local folder. Its name is never requested upstream.
+    /// True for an own version, which a team has imported or published. Its name is never requested upstream.
     #[serde(default, rename = "own", skip_serializing_if = "std::ops::Not::not")]
     pub is_own: bool,
-    /// True if this site has made the version from a folder. Exports leave it out.
+    /// True if this site has made the own version. Exports leave it out.
     #[serde(default, rename = "local", skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
     /// True if the command `tag` has given the version a tag, so the service's earlier answers may contradict it. Exports leave it out.

@@ -64,10 +64,10 @@ impl StepOrigin for MirrorService {
                     "the request is not a step of a mirror".into(),
                 ));
             };
-            // Requests for a model imported from a folder must not reach the service. Check here too, because prefetches, repairs and
-            // requests from other members skip the check for client requests.
-            if self.is_about_own_model(request).await {
-                return Err(OriginError::ImportedModel);
+            // Requests for an own name must not reach the service. Check here too, because prefetches, repairs and requests from other
+            // members skip the check for client requests.
+            if self.is_about_own_name(request).await {
+                return Err(OriginError::OwnName);
             }
             let hub_request = HubRequest::of(preset, &mirror_request.located.place);
             let service_request = MirrorFetch {

@@ -31,7 +31,7 @@ use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, advisory_headers, attribute_to_origin,
 };
 
-type Cause = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Maximum size of a Git LFS batch request. git requests 100 objects per batch (about 10 KB), and the hub accepts up to 1,000.
 pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;

@@ -21,6 +21,7 @@
 //! fallback responses from these and from artifact records (`recorded.rs`). Fallbacks use the client's own cache keys (`reader.rs`), so
 //! they expose nothing that the client could not request itself.
 mod ask;
+pub(crate) mod audits;
 mod centre_probe;
 pub(crate) mod coding;
 pub(crate) mod commit_pins;

@@ -176,14 +176,23 @@ impl<'a> RecordReader<'a> {
 
     /// Finds the file that a kept version has at `location`, with its path. Does not check the client's access.
     pub(super) fn kept_file(&self, location: &UpstreamLocation) -> Option<(String, &RecordedFile)> {
+        let kept = self.records.for_root(&self.root).filter(|record| record.is_kept);
+        Some((self.path_of(location), self.file_at(kept, location)?.1))
+    }
+
+    /// Finds the file that one of `versions` has at `location`.
+    pub(super) fn file_at<'r>(
+        &self,
+        versions: impl IntoIterator<Item = &'r StoredRecord>,
+        location: &UpstreamLocation,
+    ) -> Option<(&'r ArtifactRecord, &'r RecordedFile)> {
         let path = self.path_of(location);
-        let mut kept = self.records.for_root(&self.root).filter(|record| record.is_kept);
-        let file = kept.find_map(|StoredRecord { artifact, .. }| {
-            artifact.files.iter().find(|file| {
+        versions.into_iter().find_map(|StoredRecord { artifact, .. }| {
+            let file = artifact.files.iter().find(|file| {
                 artifact.candidate_paths(file).iter().any(|other| *spelling::path(other) == *path)
-            })
-        })?;
-        Some((path, file))
+            })?;
+            Some((artifact, file))
+        })
     }
 
     fn path_of(&self, location: &UpstreamLocation) -> String {
@@ -210,7 +219,8 @@ impl<'a> RecordReader<'a> {
         self.public_file(&path, self.reader.client_request.method.clone(), request_headers).await
     }
 
-    async fn public_file(
+    /// Opens the file that is stored at `path` for all clients. Never contacts the origin.
+    pub(super) async fn public_file(
         &self,
         path: &NodePath,
         method: Method,

@@ -5,7 +5,7 @@ pub(super) mod forms;
 pub(super) mod known;
 mod named_body;
 mod one_body;
-mod own_models;
+mod own;
 mod pages;
 mod passed;
 mod registry;
@@ -114,8 +114,8 @@ impl MirrorService {
                 return Ok(response);
             }
             // Skip this check for another member, which only requests individual cache entries.
-            if !request.client.is_member && self.is_about_own_model(request).await {
-                return self.answer_own_model(request, None, source).await;
+            if !request.client.is_member && self.is_about_own_name(request).await {
+                return self.answer_own_name(request, None, source).await;
             }
             let mut located = match locate(request) {
                 MirrorRouting::Cached(located) => *located,
@@ -239,6 +239,13 @@ pub(crate) fn answer_without_origin(
     }
     let message = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
     Some(local_response(request, preset, preset.refusal(client.path, &message), Reason::Denied))
+}
+
+/// Answers 403 in the form that the mirror's clients show.
+pub(crate) fn refuse(request: &ProxyRequest, message: &str) -> MirrorResult {
+    let preset = request.preset().ok_or(ProxyError::NotStored)?;
+    let refusal = preset.refusal(as_client(request, "").path, message);
+    Ok(local_response(request, preset, refusal, Reason::Denied))
 }
 
 impl<'a> MirrorHandler<'a> {

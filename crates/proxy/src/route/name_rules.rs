@@ -1,4 +1,4 @@
-//! The `allow` and `deny` rules, which decide which repositories a mirror serves.
+//! The rules `allow`, `deny` and `own_names`, which decide which repositories a mirror serves, and which ones it asks its service for.
 use straightway_mirrors::{ArtifactName, Origin, Preset, UpstreamLocation};
 
 use super::pattern::PathPattern;
@@ -8,13 +8,15 @@ const WILDCARD_PLACEHOLDER: &str = "zq0star0qz";
 /// Maximum number of characters of a repository name or rule to include in an error message.
 const MAX_SHOWN_CHARS: usize = 200;
 
-/// A mirror's `allow` and `deny` settings, which limit the repositories that it serves.
+/// A mirror's settings `allow`, `deny` and `own_names`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NameRules {
     /// The patterns of the allowed repositories. `None` allows all that are not denied.
     pub allow: Option<Vec<NamePattern>>,
     /// The patterns of the denied repositories, which override `allow`.
     pub deny: Vec<NamePattern>,
+    /// The patterns of the reserved names, for which the service is never asked.
+    pub own: Vec<NamePattern>,
 }
 
 /// A case-insensitive pattern for repository names, in which `*` matches any text.
@@ -84,29 +86,31 @@ impl NamePattern {
     }
 
     fn matches(&self, preset: &dyn Preset, place: &UpstreamLocation, repository: &str) -> bool {
+        (!self.is_at_origin || place.host.is_none()) && self.matches_name(preset, repository)
+    }
+
+    fn matches_name(&self, preset: &dyn Preset, repository: &str) -> bool {
         let is_match = |name: &str| match &self.matcher {
             Some(pattern) => pattern.fits(name.as_bytes()),
             None => self.name == name,
         };
         let name = repository.to_lowercase();
-        (!self.is_at_origin || place.host.is_none())
-            && (is_match(&name) || preset.short_name(&name).is_some_and(is_match))
+        is_match(&name) || preset.short_name(&name).is_some_and(is_match)
     }
 }
 
 impl NameRules {
+    pub(super) fn reserves(&self, preset: &dyn Preset, repository: &str) -> bool {
+        self.own.iter().any(|rule| rule.matches_name(preset, repository))
+    }
+
     /// Returns an error message if the upstream host and path in `place` belong to a repository that matches a `deny` rule.
     pub(super) fn deny_rule_error(
         &self,
         preset: &dyn Preset,
         place: &UpstreamLocation,
     ) -> Option<String> {
-        let trimmed_place = without_slash(place);
-        let subjects =
-            std::iter::once(place).chain(&trimmed_place).filter_map(|place| preset.subject(place));
-        let mut names =
-            subjects.map(|subject| subject.repository).chain(preset.other_repositories(place));
-        names.find_map(|name| {
+        possible_names(preset, place).find_map(|name| {
             let rule = self.deny.iter().find(|rule| rule.denies(preset, place, &name))?;
             let name = sanitize_name(&name);
             let rule = sanitize_name(&rule.original_text);
@@ -129,9 +133,11 @@ impl NameRules {
         let may_be_truncated =
             ["%3F", "%23", "%00"].iter().any(|escape| place.path.contains(escape));
         if name.is_none() && (may_be_truncated || !preset.is_of_service(&place.path)) {
-            return Some(
-                "this mirror has rules allow or deny, and cannot tell which model, image or package this path belongs to".to_owned(),
-            );
+            let has_only_own = self.allow.is_none() && self.deny.is_empty();
+            let rules = if has_only_own { "own_names" } else { "rules allow or deny" };
+            return Some(format!(
+                "this mirror has {rules}, and cannot tell which model, image or package this path belongs to"
+            ));
         }
         let allow = self.allow.as_ref()?;
         let trimmed = without_slash(place).and_then(|trimmed| preset.subject(&trimmed));
@@ -143,6 +149,16 @@ impl NameRules {
             sanitize_name(&name)
         ))
     }
+}
+
+/// Returns each repository that a service could take `place` to belong to.
+pub(super) fn possible_names(
+    preset: &dyn Preset,
+    place: &UpstreamLocation,
+) -> impl Iterator<Item = String> + use<> {
+    let trimmed = without_slash(place).and_then(|trimmed| preset.subject(&trimmed));
+    let subjects = preset.subject(place).into_iter().chain(trimmed);
+    subjects.map(|subject| subject.repository).chain(preset.other_repositories(place))
 }
 
 /// Returns a copy of `place` whose path has no trailing slashes, because some servers ignore a slash after a file name. Returns `None` if

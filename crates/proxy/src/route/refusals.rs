@@ -1,15 +1,16 @@
 //! Applies a mirror's [`NameRules`](super::NameRules) to every repository that a request could refer to.
 use http::uri::PathAndQuery;
-use http::{Response, Uri};
+use http::{Method, Response, Uri};
+use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{Origin, Preset, UpstreamLocation};
 
 use super::aliases::normalize_host;
-use super::name_rules::NamePattern;
+use super::name_rules::{NamePattern, possible_names};
 use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
 use super::{Route, reading, spelling};
 
 impl RouteSettings {
-    /// Parses a repository pattern from the `allow` or `deny` setting.
+    /// Parses a repository pattern from the setting `allow`, `deny` or `own_names`.
     ///
     /// # Errors
     /// Returns a user-facing message if the pattern is invalid or the route is not a mirror.
@@ -28,7 +29,53 @@ impl Route {
     pub(crate) fn refusal(&self, target: &PathAndQuery, is_forwarded: bool) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
-        let origin = origin_of(&self.settings, mirror)?;
+        let places = self.possible_places(target, is_forwarded);
+        places.iter().find_map(|place| rules.refusal(mirror.preset, place))
+    }
+
+    /// Whether the route has the setting `own_names`.
+    pub fn has_own_names(&self) -> bool {
+        let rules = self.settings.mirror.as_ref().and_then(|mirror| mirror.rules.as_ref());
+        rules.is_some_and(|rules| !rules.own.is_empty())
+    }
+
+    /// Whether `own_names` covers this model, image or package, in any case.
+    pub fn reserves(&self, repository: &str) -> bool {
+        self.settings.mirror.as_ref().is_some_and(|mirror| {
+            mirror.rules.as_ref().is_some_and(|rules| rules.reserves(mirror.preset, repository))
+        })
+    }
+
+    /// Whether a request may publish or change a model, image or package. A Python index reads the name from the body.
+    pub(crate) fn is_upload(&self, method: &Method, path: &str) -> bool {
+        let path = path.strip_prefix(&self.settings.path).unwrap_or(path);
+        !method.is_safe()
+            && self.preset().is_some_and(|preset| {
+                let place = UpstreamLocation { host: None, path: path.to_owned(), query: None };
+                RecordKind::of(preset.about().name) == Some(RecordKind::PyPi)
+                    || preset.subject(&place).is_some()
+            })
+    }
+
+    /// Returns every repository that the node or the service could take `target` to refer to.
+    pub(crate) fn repositories_in(&self, target: &PathAndQuery) -> Vec<String> {
+        let Some(preset) = self.preset() else { return Vec::new() };
+        let mut repositories = Vec::new();
+        for mut place in [true, false].into_iter().flat_map(|it| self.possible_places(target, it)) {
+            // The hub redirects requests for small files to this folder.
+            if let Some(path) = place.path.strip_prefix("api/resolve-cache/") {
+                place.path = path.to_owned();
+            }
+            repositories.extend(possible_names(preset, &place));
+        }
+        repositories.sort_unstable();
+        repositories.dedup();
+        repositories
+    }
+
+    fn possible_places(&self, target: &PathAndQuery, is_forwarded: bool) -> Vec<UpstreamLocation> {
+        let Some(mirror) = self.settings.mirror.as_ref() else { return Vec::new() };
+        let origin = origin_of(&self.settings, mirror).filter(|_| !is_forwarded);
         // Keep only the `ns` parameter, because no other parameter affects which repository is meant.
         let query = target.query().and_then(spelling::normalize_query);
         let query = query.as_deref().and_then(|parameters| {
@@ -36,11 +83,10 @@ impl Route {
         });
         let relative_path =
             target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
-        possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
-            let mut place = if is_forwarded {
-                UpstreamLocation { host: None, path, query: None }
-            } else {
-                mirror.preset.locate(&path, query, origin)
+        let place_of = |path: String| {
+            let mut place = match origin {
+                Some(origin) => mirror.preset.locate(&path, query, origin),
+                None => UpstreamLocation { host: None, path, query: None },
             };
             if let Some(host) = &mut place.host {
                 if let Ok(url) = format!("https://{host}/").parse() {
@@ -51,26 +97,12 @@ impl Route {
             if let Some(host) = &mut place.host {
                 host.truncate(host.strip_suffix(":80").unwrap_or(host).len());
             }
-            rules.refusal(mirror.preset, &place)
-        })
+            place
+        };
+        possible_paths(mirror.preset, relative_path).into_iter().map(place_of).collect()
     }
 
-    /// Returns every repository that the hub could interpret `path` as referring to.
-    pub(crate) fn repositories_in(&self, path: &str) -> Vec<String> {
-        let Some(preset) = self.preset() else { return Vec::new() };
-        let mut repositories = Vec::new();
-        for path in possible_paths(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
-            // Strip `api/resolve-cache/` to find the repository. The hub redirects requests for small files to that folder.
-            let path = path.strip_prefix("api/resolve-cache/").unwrap_or(&path).to_owned();
-            let place = UpstreamLocation { host: None, path, query: None };
-            repositories.extend(preset.subject(&place).map(|subject| subject.repository));
-            repositories.extend(preset.other_repositories(&place));
-        }
-        repositories.dedup();
-        repositories
-    }
-
-    /// Returns an error response if the redirect target `url` is in a repository on the `deny` list. The `allow` list is not checked,
+    /// Returns an error response if the redirect target `url` is in a denied or reserved repository. The `allow` list is not checked,
     /// because a renamed repository redirects to its new name, and `allow` may have only the old name.
     pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
         let mirror = self.settings.mirror.as_ref()?;
@@ -78,10 +110,14 @@ impl Route {
         let relative_path = self.relative_to_origin(url)?.split('?').next()?;
         let message =
             possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
-                rules.deny_rule_error(
-                    mirror.preset,
-                    &UpstreamLocation { host: None, path, query: None },
-                )
+                let place = UpstreamLocation { host: None, path, query: None };
+                let mut names = possible_names(mirror.preset, &place);
+                if names.any(|name| rules.reserves(mirror.preset, &name)) {
+                    return Some(
+                        "the service redirects to a name that own_names reserves".to_owned(),
+                    );
+                }
+                rules.deny_rule_error(mirror.preset, &place)
             })?;
         Some(mirror.preset.refusal(relative_path, &message).map(drop))
     }

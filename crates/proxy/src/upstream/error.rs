@@ -37,11 +37,11 @@ pub enum OriginError {
         "nothing usable is stored, and the node is offline; import it, or start the node without the setting offline"
     )]
     Offline,
-    /// The requested content is not stored and cannot be fetched, because it belongs to a model that was imported from a local folder.
+    /// The requested content is not stored and cannot be fetched, because it belongs to an own name.
     #[error(
-        "this is not stored, and the service is never asked for an own model; import it again, or remove the model with rm"
+        "this is not stored, and the service is never asked for an own model, image or package; import it again, or remove it with rm"
     )]
-    ImportedModel,
+    OwnName,
     /// The origin links or redirects to this server, which the route is not allowed to contact.
     #[error(
         "the origin leads to {0}, which is not a public https server; add it to allow_hosts if the node may ask it"
@@ -102,7 +102,7 @@ impl OriginError {
         matches!(
             self,
             Self::Offline
-                | Self::ImportedModel
+                | Self::OwnName
                 | Self::Forbidden(_)
                 | Self::NotLinked(_)
                 | Self::WrongDigest

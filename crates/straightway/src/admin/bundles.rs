@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use straightway_artifacts::Requester;
 use straightway_artifacts::bundle::{BlobSource, ImportReport};
-use straightway_artifacts::commands::{ImportPurpose, ImportRequest};
+use straightway_artifacts::commands::{ImportPurpose, ImportRequest, ImportRights};
 use straightway_artifacts::keep::messages::{KeepEnd, KeepSummary};
 use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
@@ -181,8 +181,16 @@ async fn run_import(
 ) -> Result<ImportResponse, Problem> {
     let ImportJob { node, proxy, operator, requester, .. } = &job;
     let ImportJob { mode, keep, skips_missing, purpose, is_dry_run, .. } = job;
-    let request =
-        ImportRequest { operator, requester, mode, keep, skips_missing, purpose, is_dry_run };
+    let request = ImportRequest {
+        operator,
+        requester,
+        rights: ImportRights::All,
+        mode,
+        keep,
+        skips_missing,
+        purpose,
+        is_dry_run,
+    };
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let stock_before =
         if is_offline && !is_dry_run { Some(OfflineSnapshot::capture(node).await) } else { None };
@@ -209,8 +217,9 @@ async fn run_import(
             Some(eviction_message) => problem.append_detail(eviction_message),
             None => problem,
         })?;
-    let has_no_origin = is_offline || report.artifacts.iter().any(|artifact| artifact.is_own);
-    let is_at_risk = has_no_origin && keep.is_none() && !report.artifacts.is_empty();
+    let is_at_risk = keep.is_none()
+        && (report.artifacts.iter())
+            .any(|artifact| (is_offline || artifact.is_own) && !artifact.is_kept_by_default);
     let replica_warnings =
         keep_report.keeps.iter().filter_map(KeepSummary::warning).take(MAX_LISTED_VERSIONS);
     let warnings = eviction_message
@@ -252,6 +261,11 @@ fn report_warnings(report: &ImportReport) -> Vec<String> {
             "the import restores what this site has removed",
             &report.restored,
             "remove it again if you do not want it. To only replace lost files, use --repair",
+        ),
+        (
+            "clients do not get these versions of the service, because their names are own ones",
+            &report.hidden,
+            "remove them with rm",
         ),
         (
             "files are still missing from",

@@ -244,6 +244,7 @@ impl From<KeepError> for Problem {
     fn from(error: KeepError) -> Self {
         match error {
             KeepError::Invalid(reason) => Self::new(StatusCode::BAD_REQUEST, reason),
+            KeepError::Forbidden(reason) => Self::new(StatusCode::FORBIDDEN, reason),
             KeepError::NotFound(reason) => Self::new(StatusCode::NOT_FOUND, reason),
             KeepError::Conflict(reason) => Self::new(StatusCode::CONFLICT, reason),
             KeepError::NoSpace(reason) => Self::new(StatusCode::INSUFFICIENT_STORAGE, reason),

@@ -98,7 +98,7 @@ pub(super) fn select_from_stored(
                 .entry(id)
                 .and_modify(|first| first.pointers.extend_from_slice(&artifact.pointers))
                 .or_insert_with(|| artifact.clone());
-        } else if artifact.is_own_model() && artifact.is_default() {
+        } else if artifact.is_own() && artifact.is_default() {
             selection.warnings.push(format!(
                 "the own model {id} is left out, because it is not kept; import it with --keep"
             ));

@@ -40,6 +40,12 @@ pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<Strin
         for file in &mut artifact.files {
             file.is_kept = true;
         }
+        // An npm version gets its record from its tarball.
+        if let Some(kind @ (RecordKind::PyPi | RecordKind::Docker)) = kind_of(artifact)
+            && let Some(record) = empty_record(kind, artifact).filter(|record| record.is_own)
+        {
+            artifact.records = Arc::new(vec![record]);
+        }
         if !artifact.name.kind.is_hub() || artifact.is_listed {
             continue;
         }
@@ -92,14 +98,20 @@ pub(super) async fn describe_tarballs(
 }
 
 async fn npm_record(reader: &ArtifactReader, package: &Artifact) -> Option<ArtifactRecord> {
-    let record = ArtifactRecord::new(
-        RecordKind::Npm,
-        package.name.repository.clone(),
-        package.revision.clone()?,
-    );
+    let record = empty_record(RecordKind::Npm, package)?;
     let tarball =
         reader.read_file(package, package.files.first()?, MAX_TARBALL_BYTES).await.ok()?;
     spawn_blocking(move || describe_by_tarball(record, &tarball)).await.ok()?
+}
+
+/// A protected version of a reserved name counts as an own one, because the service is never asked for that name.
+fn empty_record(kind: RecordKind, artifact: &Artifact) -> Option<ArtifactRecord> {
+    let name = &artifact.name.repository;
+    let is_own = artifact.route.reserves(name) && artifact.files.iter().any(|file| file.is_kept);
+    Some(ArtifactRecord {
+        is_own,
+        ..ArtifactRecord::new(kind, name.clone(), artifact.revision.clone()?)
+    })
 }
 
 /// The protected `references` of a repository are its kept tags and manifests, but do not say which belong together. So the tags go to

@@ -77,8 +77,9 @@ pub enum PruneReason {
     Newest,
     /// The version is the package's highest release, which clients install by default.
     Highest,
-    /// The version is the last one of a model imported from a local folder. If it were removed, requests for the model's name would go to
-    /// the origin, which could serve a different model.
+    /// The version is of an own image or package, and the request does not give its whole name.
+    Own,
+    /// The version is the last one of an own name. If it were removed, requests for the name might go to the origin.
     LastOwn,
     /// A client has pulled the version within the `unused_for_ms` period.
     Pulled,

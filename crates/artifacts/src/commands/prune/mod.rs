@@ -217,6 +217,7 @@ impl PruneJob {
                 needed_bases,
                 last_pulls,
                 rules,
+                names: &names,
             };
             plan = inventory.plan_pruning(plan, &names, |artifacts| {
                 let mut pruned_revisions = HashSet::new();

@@ -31,7 +31,7 @@ pub(super) struct VersionFacts {
     pub(super) uncertainty: Option<PruneReason>,
     pub(super) priority: VersionPriority,
     pub(super) is_complete: bool,
-    pub(super) is_own_model: bool,
+    pub(super) is_own: bool,
     pub(super) is_highest: bool,
     /// The sequence number of the ledger change that added the version or last moved a tag to it.
     pub(super) change_number: u64,
@@ -78,9 +78,9 @@ impl PruneRules {
                 .unwrap_or(PruneReason::Old)
         };
         let mut reasons: Vec<_> = versions.iter().map(judge_one).collect();
-        let own_models = || (0..versions.len()).filter(|index| versions[*index].is_own_model);
-        if own_models().all(|index| reasons[index] == PruneReason::Old)
-            && let Some(newest) = own_models().max_by_key(|index| versions[*index].change_number)
+        let own_versions = || (0..versions.len()).filter(|index| versions[*index].is_own);
+        if own_versions().all(|index| reasons[index] == PruneReason::Old)
+            && let Some(newest) = own_versions().max_by_key(|index| versions[*index].change_number)
         {
             reasons[newest] = PruneReason::LastOwn;
         }
@@ -141,7 +141,7 @@ mod tests {
             uncertainty: None,
             priority: VersionPriority::Kept,
             is_complete: true,
-            is_own_model: false,
+            is_own: false,
             is_highest: false,
             change_number: number,
             time_ms: Some(number * 10),
@@ -162,7 +162,7 @@ mod tests {
             (last(2), |_| {}, [Old, Newest, Newest]),
             (last(9), |_| {}, [Newest; 3]),
             (last(0), |all| all[0].retain_reason = Some(Lock), [Lock, Old, Old]),
-            (last(0), |all| all[1].is_own_model = true, [Old, LastOwn, Old]),
+            (last(0), |all| all[1].is_own = true, [Old, LastOwn, Old]),
             (last(1), |all| all[0].is_highest = true, [Highest, Old, Newest]),
             (last(1), |all| all[0].uncertainty = Some(MemberAway), [MemberAway, Old, Newest]),
             (last(1), |all| all[0].time_ms = Some(99), [Old, Old, Newest]),

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use straightway_ledger::{
     ChangeTime, HoldOwner, Item, ItemId, Ledger, PruneObstacle, RepositoryId, VersionVector,
 };
+use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
 
@@ -24,6 +25,8 @@ pub(super) struct PruneEvaluator<'a> {
     pub(super) needed_bases: &'a NeededBases,
     pub(super) last_pulls: LastPulls,
     pub(super) rules: PruneRules,
+    /// What the request selects.
+    pub(super) names: &'a [ArtifactName],
 }
 
 /// Maps each version to the tags that point to it.
@@ -147,7 +150,11 @@ impl PruneEvaluator<'_> {
             is_package(artifact) && holds.any(|hold| hold.owner == HoldOwner::Unknown);
         let is_held_as_paths =
             priority != VersionPriority::Kept && artifact.files.iter().any(|file| file.is_kept);
-        let is_own_model = item.is_some_and(Item::is_own);
+        let is_own = item.is_some_and(Item::is_own);
+        let is_named =
+            |name: &ArtifactName| !name.is_beginning && name.selects(&artifact.name.repository);
+        let is_spared = is_own && !artifact.name.kind.is_hub() && !self.names.iter().any(is_named);
+        let retain_reason = retain_reason.or(is_spared.then_some(PruneReason::Own));
         // An unreachable member matters only for versions that were merely pulled, because their tags exist only in the caches. The tags of
         // kept and imported versions are in the ledger.
         let uncertainty = if may_be_locked || is_held_as_paths {
@@ -162,7 +169,7 @@ impl PruneEvaluator<'_> {
             uncertainty,
             priority,
             is_complete: artifact.is_complete(),
-            is_own_model,
+            is_own,
             is_highest: false,
             change_number: moment.number,
             time_ms: if moment.time_ms > 0 { Some(moment.time_ms) } else { artifact.stored_ms },

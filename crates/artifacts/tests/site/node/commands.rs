@@ -372,6 +372,7 @@ fn import_request(time: Option<HoldTime>) -> ImportRequest<'static> {
     ImportRequest {
         operator: &OPERATOR,
         requester: &REQUESTER,
+        rights: straightway_artifacts::commands::ImportRights::All,
         mode: ImportMode::Artifacts,
         keep: time.map(keep_time),
         skips_missing: false,

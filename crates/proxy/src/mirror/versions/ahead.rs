@@ -6,17 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{AGE, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, USER_AGENT};
+use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, USER_AGENT};
 use http::{HeaderMap, Method, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{
-    DocumentFilter, Guess, IndexRelations, InstallItem, InstallPlan, Preset,
-};
+use straightway_mirrors::{Guess, IndexRelations, InstallItem, InstallPlan, Preset};
 
 use super::{index_of, internal_request, page_of};
 use crate::cache::response::ProxyResponse;
+use crate::mirror::audits::decode_audit;
 use crate::mirror::fields::is_outage;
 use crate::mirror::installs::Install;
 use crate::mirror::reader::{MirrorReader, ReadFailure, read_body};
@@ -117,7 +116,8 @@ impl MirrorService {
             let Some(chunk) = frame.data_ref().filter(|_| audit.len() < len) else { return };
             audit.extend_from_slice(chunk);
             if audit.len() == len
-                && let Some(text) = decode_audit(&ahead.client_request.headers, &audit)
+                && let Some(text) =
+                    decode_audit(&ahead.client_request.headers, &audit, MAX_AUDIT_BYTES)
             {
                 ahead.install.plan.lock().note_audit(&text, &user_agent);
                 ahead.start_guesses();
@@ -329,16 +329,4 @@ fn is_reusable(response: &ProxyResponse) -> bool {
     let lifetime = ResponseDirectives::of(headers, &[]).max_age.unwrap_or_default();
     matches!(response.head.status().as_u16(), 200 | 304)
         && lifetime.as_secs() > parse_header(headers, &AGE).unwrap_or(0)
-}
-
-fn decode_audit(headers: &HeaderMap, mut body: &[u8]) -> Option<Vec<u8>> {
-    let mut decoder = DocumentFilter::new(headers.contains_key(CONTENT_ENCODING), None);
-    let mut text = Vec::new();
-    while !body.is_empty() {
-        body = &body[decoder.step(body, &mut text).ok()?..];
-        if text.len() > MAX_AUDIT_BYTES {
-            return None;
-        }
-    }
-    decoder.finish(&mut text).ok().map(|()| text)
 }

@@ -5,6 +5,7 @@
 //! | working | the service's versions, plus kept versions, with the digests of the kept files |
 //! | failing | the versions on the cached page, plus recorded versions |
 //! | not contacted (`--offline`) | cached and recorded versions whose files are stored |
+//! | never asked (an own name) | the own versions |
 //!
 //! A [`PagePlan`] names the inputs of a page. It is cheap, and is made again whenever the cache changes. The page itself is made again only
 //! if its plan has changed.
@@ -38,6 +39,7 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::MirrorStep;
 use crate::route::{LocatedResource, MirrorRouting};
+use crate::upstream::OriginError;
 
 /// How many links of a page are looked up in the cache at a time.
 const LINKS_PER_LOOKUP: usize = 8192;
@@ -66,6 +68,39 @@ impl MirrorHandler<'_> {
             }
         }
         None
+    }
+
+    /// Builds the page of an own package from `versions` alone. Returns `None` if the path is no page that lists one of them.
+    pub(super) async fn own_page<'r>(
+        &self,
+        records: &RecordReader<'_>,
+        versions: impl Future<Output = Vec<&'r StoredRecord>> + Send,
+    ) -> Result<Option<ProxyResponse>, OriginError> {
+        let Some(page) = self.empty_page(records) else { return Ok(None) };
+        let base = self.link_base();
+        let make_plan = async move {
+            let mut versions = versions.await;
+            versions.retain(|record| page.lists(&record.artifact));
+            let addition = |StoredRecord { artifact, tags, .. }: &StoredRecord| {
+                let links =
+                    artifact.files.iter().map(|file| base.clone() + &artifact.path_of(file));
+                PageAddition {
+                    record: artifact.clone(),
+                    tags: tags.keys().cloned().collect(),
+                    links: links.enumerate().collect(),
+                }
+            };
+            let additions = versions.into_iter().map(addition).collect();
+            let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::Override) };
+            Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
+        };
+        let key = ("own", records.result_cache_key(), self.page_key());
+        let plans = &self.mirrors.recent_results.plans;
+        let plan =
+            plans.get_or_compute(key, self.mirrors.reuse_policy(true), make_plan.boxed()).await;
+        let plan = plan.ok_or(OriginError::OwnName)?;
+        let page = self.made_page(records, &plan).boxed().await.ok_or(OriginError::OwnName)?;
+        Ok(page.response.clone().map(|page| self.respond_with(page)))
     }
 
     /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` belongs to that page. Returns

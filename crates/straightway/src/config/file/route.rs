@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::route::{FailoverPolicy, NamePattern, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -68,6 +69,15 @@ const KEYS: &[(&str, ValueParser)] = &[
         if let Some(mirror) = route.mirror.as_mut().filter(|_| !patterns.is_empty()) {
             mirror.rules.get_or_insert_default().deny = patterns;
         }
+    }),
+    ("own_names", |route, value, found| {
+        let patterns = read_name_patterns(route, "own_names", value, found);
+        let Some(mirror) = route.mirror.as_mut().filter(|_| !patterns.is_empty()) else { return };
+        if RecordKind::of(mirror.preset.about().name).is_none() {
+            let message = "own_names needs a mirror of the kind huggingface, docker, pypi or npm; use deny to keep a name from another one";
+            found.add_error(&value.span(), message);
+        }
+        mirror.rules.get_or_insert_default().own = patterns;
     }),
     ("allow_clients", read_allow_clients),
     ("web", |route, value, found| {

@@ -124,7 +124,7 @@ fn record_failure(exchange: &Exchange, request: &ProxyRequest, error: &ProxyErro
 pub(crate) fn problem_from_error(error: &ProxyError) -> Problem {
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
-            OriginError::TimedOut | OriginError::Offline | OriginError::ImportedModel => {
+            OriginError::TimedOut | OriginError::Offline | OriginError::OwnName => {
                 StatusCode::GATEWAY_TIMEOUT
             }
             OriginError::NotLinked(_) => StatusCode::NOT_FOUND,

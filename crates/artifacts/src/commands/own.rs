@@ -1,0 +1,244 @@
+//! The rules of an import for own names: which versions become own ones, who may publish them, and that a published file never changes.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use semver::Version;
+use straightway_ledger::{Action, Command, Discard, Item, LeaseId, Ledger, Removal, Text};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::keep::KeepablePath;
+use tokio::time::{Instant, sleep};
+
+use crate::bundle::{RecordWithMirror, image_name, repository_of};
+use crate::error::KeepError;
+use crate::ledger::{Requester, SiteLedger};
+
+/// How long an import waits for an earlier one that publishes a file of the same name.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LATEST: &str = "latest";
+
+/// What the caller of an import may add.
+#[derive(Clone, Copy)]
+pub enum ImportRights<'a> {
+    /// Any artifact.
+    All,
+    /// Only whole bundles of reserved names. The function gets the path of each file at the node, and tells whether the caller may write
+    /// it.
+    OwnNames(&'a (dyn Fn(&str) -> bool + Sync)),
+}
+
+impl std::fmt::Debug for ImportRights<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if matches!(self, Self::All) { "All" } else { "OwnNames" })
+    }
+}
+
+/// Makes the images of reserved and own names own ones, and refuses what the caller may not publish.
+pub(super) fn admit(
+    ledger: &Ledger,
+    artifacts: &mut [RecordWithMirror],
+    rights: ImportRights<'_>,
+) -> Result<(), KeepError> {
+    // A backup tells its own images from the service's hidden ones of the same name.
+    let own_images = artifacts.iter().filter(|(_, image)| is_image(image) && image.is_own);
+    let marked_names: BTreeSet<_> = own_images.map(|(_, image)| image.repository.clone()).collect();
+    for (site, record) in artifacts {
+        let route = site.route();
+        let name = image_name(site, record).unwrap_or_else(|| record.repository.clone());
+        let is_reserved = route.reserves(&name);
+        if is_image(record)
+            && !marked_names.contains(&record.repository)
+            && (is_reserved || ledger.is_own_name(&repository_of(site, record)))
+        {
+            record.is_own = true;
+            record.is_local = true;
+        }
+        let advice = || format!("add {name:?} to own_names of the route {:?}", route.name());
+        if let ImportRights::OwnNames(may_write) = rights {
+            if !is_reserved || !record.is_own {
+                return Err(KeepError::Forbidden(format!(
+                    "only an admin token may import {}, because it is no own version of a reserved name; {}",
+                    record.name(),
+                    advice()
+                )));
+            }
+            // An image's name may be spelled with the host of its registry, so ask for the path that clients use.
+            let canonical = ArtifactRecord::new(record.kind, name.clone(), record.version.clone());
+            let mut paths = record.files.iter().map(|file| canonical.path_of(file));
+            if let Some(path) =
+                paths.find(|path| !may_write(&format!("{}{path}", route.settings.path)))
+            {
+                return Err(KeepError::Forbidden(format!(
+                    "the token may not write {}{path}; use one with that path",
+                    route.settings.path
+                )));
+            }
+            // These would affect other names and other keeps.
+            record.aliases.clear();
+            record.locks.clear();
+        }
+        if is_package(record) && record.is_local && !is_reserved {
+            return Err(KeepError::Conflict(format!(
+                "nothing is published, because the service could also have {}; {}, and reload",
+                record.name(),
+                advice()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a version is kept for ever unless the import says otherwise.
+pub(super) fn is_kept_by_default((site, record): &RecordWithMirror) -> bool {
+    record.is_own
+        && (record.kind.shape() != ArtifactShape::Model
+            || site.route().reserves(&record.repository))
+}
+
+/// Refuses packages that contradict the ledger or each other. The others take over what was published before, or else get today's date.
+pub(super) fn reconcile(
+    ledger: &Ledger,
+    artifacts: &mut [RecordWithMirror],
+) -> Result<(), KeepError> {
+    let mut bundled = BTreeMap::new();
+    let mut highest = BTreeMap::new();
+    for (site, record) in artifacts.iter_mut().filter(|(_, record)| is_package(record)) {
+        let repository = repository_of(site, record);
+        let id = repository.version(record.version.as_str());
+        let item = ledger.item(&id);
+        let was_own = bundled.insert(id, record.is_own).or(item.map(Item::is_own));
+        // The two would share one record, and a tarball's key.
+        if was_own.is_some_and(|was_own| was_own != record.is_own) {
+            return Err(KeepError::Conflict(format!(
+                "{} already exists, as an own version on one side and as the service's on the other; remove one of them with rm",
+                record.name()
+            )));
+        }
+        if !record.is_own {
+            continue;
+        }
+        for published in item.into_iter().flat_map(Item::records) {
+            take_over(record, &published)?;
+        }
+        stamp(record);
+        if record.tags.contains(LATEST) {
+            let entry = ledger.tag(&repository, LATEST).next();
+            let current = entry.filter(|_| ledger.is_own_name(&repository));
+            let current = current.and_then(|entry| Version::parse(&entry.version).ok());
+            let best = highest.entry(repository).or_insert(current);
+            *best = best.take().max(Version::parse(&record.version).ok());
+        }
+    }
+    // A fix of an old release must not become the version that clients get by default.
+    for (site, record) in artifacts.iter_mut().filter(|(_, record)| record.is_own) {
+        if let Some(best) = highest.get(&repository_of(site, record))
+            && Version::parse(&record.version).ok() < *best
+        {
+            record.tags.remove(LATEST);
+        }
+    }
+    Ok(())
+}
+
+fn take_over(record: &mut ArtifactRecord, published: &ArtifactRecord) -> Result<(), KeepError> {
+    for file in &mut record.files {
+        let mut namesakes = published.files.iter();
+        let Some(earlier) = namesakes.find(|other| other.name.eq_ignore_ascii_case(&file.name))
+        else {
+            continue;
+        };
+        if earlier.name != file.name || earlier.digest != file.digest {
+            return Err(KeepError::Conflict(format!(
+                "the file {} already exists with other bytes; publish a new version, or first remove {} with rm",
+                earlier.name,
+                published.name()
+            )));
+        }
+        file.upload_time = earlier.upload_time.clone().or(file.upload_time.take());
+    }
+    record.time = published.time.clone().or(record.time.take());
+    if record.is_local && published.document.is_some() {
+        record.document.clone_from(&published.document);
+    }
+    Ok(())
+}
+
+/// Dates a new version, because a client that asks for a minimum age refuses files without a date.
+fn stamp(record: &mut ArtifactRecord) {
+    let Ok(now) = jiff::Timestamp::from_millisecond(now_ms().cast_signed()) else { return };
+    let now = format!("{now:.3}");
+    if record.kind == RecordKind::Npm {
+        record.time.get_or_insert(now);
+    } else {
+        for file in &mut record.files {
+            file.upload_time.get_or_insert_with(|| now.clone());
+        }
+    }
+}
+
+/// The keys of the files of own packages that the ledger does not have yet.
+pub(super) fn unpublished_keys(ledger: &Ledger, artifacts: &[RecordWithMirror]) -> BTreeSet<Text> {
+    let mut keys = BTreeSet::new();
+    for (site, record) in artifacts.iter().filter(|(_, record)| is_package(record) && record.is_own)
+    {
+        let id = repository_of(site, record).version(record.version.as_str());
+        let published: BTreeSet<_> =
+            ledger.item(&id).into_iter().flat_map(Item::files).map(|file| &file.key).collect();
+        let paths = record.files.iter().map(|file| record.path_of(file));
+        let paths = paths.filter_map(|path| KeepablePath::relative_to(site.route(), &path));
+        keys.extend(
+            paths.map(|path| Text::from(path.stem())).filter(|key| !published.contains(key)),
+        );
+    }
+    keys
+}
+
+/// Deletes what the members of a cluster have cached of the service under the keys of new files. An import replaces only the replicas,
+/// and a copy on any other member would hide the published file there. Call this before the lease, which would defer the deletion.
+pub(super) async fn discard_namesakes(
+    ledger: &Arc<SiteLedger>,
+    artifacts: &[RecordWithMirror],
+) -> Result<(), KeepError> {
+    let keys = unpublished_keys(&ledger.read(), artifacts);
+    if keys.is_empty() || ledger.member_id().is_none() {
+        return Ok(());
+    }
+    let discards = keys.into_iter().map(Discard::Stem).collect();
+    let command = Command::Remove(Removal { discards, ..Removal::default() });
+    let stamp = Requester::default().stamp(now_ms());
+    ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
+}
+
+/// Waits until no earlier lease has one of `keys`. A package's file takes effect as soon as it is stored, so two imports with different
+/// bytes must not store it side by side. All members see the leases in one order.
+pub(super) async fn await_turn(
+    ledger: &SiteLedger,
+    lease: LeaseId,
+    keys: &BTreeSet<Text>,
+) -> Result<(), KeepError> {
+    let is_waiting = || {
+        let ledger = ledger.read();
+        let mut files = ledger.leases().range(..lease).flat_map(|(_, earlier)| earlier.files());
+        !keys.is_empty() && files.any(|file| keys.contains(&file.key))
+    };
+    let deadline = Instant::now() + TURN_TIMEOUT;
+    while is_waiting() {
+        if Instant::now() >= deadline {
+            return Err(KeepError::Busy(
+                "nothing is published, because another command is storing a file of the same name; try again",
+            ));
+        }
+        sleep(TURN_POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn is_image(record: &ArtifactRecord) -> bool {
+    record.kind.shape() == ArtifactShape::Image
+}
+
+fn is_package(record: &ArtifactRecord) -> bool {
+    record.kind.shape() == ArtifactShape::Package
+}

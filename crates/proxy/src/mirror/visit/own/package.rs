@@ -1,0 +1,48 @@
+//! Answers for an own package. Its page lists lost files too, so that an install fails in place of taking an older version.
+use straightway_caching::Forward;
+use straightway_mirrors::{Digest, StorageForm};
+
+use super::{NOT_FOUND_MESSAGE, OwnVisit, listed_versions, mark_as_derived, own_versions};
+use crate::cache::response::CacheResult;
+use crate::mirror::reader::MirrorReader;
+use crate::mirror::recorded::RecordReader;
+use crate::mirror::steps::MirrorResult;
+use crate::mirror::visit::MirrorHandler;
+use crate::mirror::visit::response::finish;
+use crate::reason::Reason;
+use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, parse_header};
+use crate::route::LocatedResource;
+use crate::upstream::OriginError;
+
+impl OwnVisit<'_> {
+    pub(super) async fn answer_package(
+        &self,
+        records: &RecordReader<'_>,
+        located: LocatedResource,
+    ) -> MirrorResult {
+        let MirrorReader { mirrors, client_request: client, source, .. } = self.reader;
+        let (mut visit, _) =
+            MirrorHandler::new(mirrors, client, self.preset, located, source.clone());
+        visit.mirror_request.credentials = None;
+        if matches!(visit.mirror_request.form(), StorageForm::Document(_)) {
+            let Some(mut page) = visit.own_page(records, listed_versions(records)).await? else {
+                return Ok(self.not_found(NOT_FOUND_MESSAGE));
+            };
+            page.result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
+            return Ok(mark_as_derived(finish(client, self.preset, page), None));
+        }
+        let place = &visit.mirror_request.located.place;
+        let Some((record, file)) = records.file_at(own_versions(records), place) else {
+            return Ok(self.not_found(NOT_FOUND_MESSAGE));
+        };
+        let path = records.locate(&record.path_of(file)).ok_or(OriginError::OwnName)?;
+        let headers = visit.range_and_conditions(&MirrorStep::Whole);
+        let stored = records.public_file(&path, client.method.clone(), headers).await;
+        // A tarball of the service has the same key, and may have the same length and no digest. An import always stores the digest.
+        let stored = stored.filter(|stored| {
+            let digest = parse_header::<Digest>(stored.head.headers(), &DIGEST_HEADER);
+            !stored.head.status().is_success() || digest.as_ref() == Some(&file.digest)
+        });
+        Ok(self.send_file(stored.ok_or(OriginError::OwnName)?, place))
+    }
+}
