@@ -376,7 +376,8 @@ async fn select_locked(
             stored_artifacts.extend(matches);
         }
     }
-    let (matches, missing_packages) = locked::select(&request.locked, &stored_artifacts);
+    let (matches, missing_packages) =
+        locked::select(&request.locked, &stored_artifacts, &mut selection.warnings);
     let may_be_incomplete =
         !missing_packages.is_empty() || !matches.iter().all(is_kept_and_complete);
     if let Some(member) = missing_members.first().filter(|_| may_be_incomplete && !request.partial)

@@ -5,16 +5,17 @@ use straightway_mirrors::record::ArtifactRecord;
 
 use crate::error::KeepError;
 use crate::inventory::Artifact;
-use crate::lock::{LockedPackage, OfferedFile, WheelGap};
+use crate::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
 
 /// Maximum number of packages listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 10;
 
 /// Matches lock file packages against the `stored_artifacts` versions. Returns the matching versions, reduced to the needed files, and the
-/// unmatched packages, each with a reason.
+/// unmatched packages, each with a reason. Adds a warning for each index in whose place another mirror supplies a package.
 pub(super) fn select<'a>(
     packages: &'a [LockedPackage],
     stored_artifacts: &[Artifact],
+    warnings: &mut Vec<String>,
 ) -> (Vec<Artifact>, Vec<(&'a LockedPackage, String)>) {
     let mut by_name = HashMap::<_, Vec<_>>::new();
     // Accept a version that has a record but no index page. A client with a lock file needs no index page, and the importing site generates
@@ -32,12 +33,13 @@ pub(super) fn select<'a>(
     let mut needed_files = BTreeMap::<usize, BTreeSet<usize>>::new();
     let mut locks = BTreeMap::<usize, BTreeSet<String>>::new();
     let mut missing_packages = Vec::new();
+    let mut substitutions = BTreeMap::<_, BTreeSet<_>>::new();
     for package in packages {
         let candidates = by_name.get(&(package.name.kind.about().name, &package.name.repository));
         let candidates = candidates.map_or(&[][..], Vec::as_slice);
         let mut failure = Some("is not stored".to_owned());
+        let (candidates, replaced_index) = in_named_mirror(package, candidates, stored_artifacts);
         for version in package.versions_among(candidates.iter().map(|(version, _)| *version)) {
-            // Export the version from every mirror that has it, because the node does not know which mirror the clients use.
             for (_, index) in
                 candidates.iter().filter(|(stored_version, _)| *stored_version == version)
             {
@@ -45,6 +47,11 @@ pub(super) fn select<'a>(
                     Ok(files) => {
                         needed_files.entry(*index).or_default().extend(files);
                         locks.entry(*index).or_default().insert(package.lock.clone());
+                        if let Some(url) = replaced_index {
+                            let mirror_path = &*stored_artifacts[*index].route.settings.path;
+                            let entry = substitutions.entry((url, package.has_hashes()));
+                            entry.or_default().insert(mirror_path);
+                        }
                         failure = None;
                     }
                     Err(reason) => failure = failure.and(Some(reason)),
@@ -56,6 +63,14 @@ pub(super) fn select<'a>(
         }
         missing_packages.extend(failure.map(|reason| (package, reason)));
     }
+    warnings.extend(substitutions.into_iter().map(|((url, has_hashes), paths)| {
+        let risk = if has_hashes { "with the lock's hashes" } else { "of the same names, which may be a stranger's" };
+        format!(
+            "the lock names {}, but the bundle has packages from {} {risk}; to choose the mirror, add a route with that origin and warm the lock",
+            describe_index(url),
+            Vec::from_iter(paths).join(" and "),
+        )
+    }));
     let selected_artifacts = needed_files.into_iter().map(|(index, files)| {
         let mut artifact = stored_artifacts[index].clone();
         artifact.files =
@@ -64,6 +79,40 @@ pub(super) fn select<'a>(
         artifact
     });
     (selected_artifacts.collect(), missing_packages)
+}
+
+/// Narrows a package's stored versions, each with its position in `stored_artifacts`, to those of the first mirror that its lock names and
+/// that has it. Otherwise all mirrors count, because the node does not know which one the clients use. Also returns the lock's index, if
+/// the result may be from another one.
+fn in_named_mirror<'a, 'v>(
+    package: &'a LockedPackage,
+    versions: &[(&'v str, usize)],
+    stored_artifacts: &[Artifact],
+) -> (Vec<(&'v str, usize)>, Option<&'a str>) {
+    let pinned = package.versions_among(versions.iter().map(|(version, _)| *version));
+    let indexes = || package.indexes.iter().zip(&package.locations);
+    for (url, location) in indexes() {
+        let mut in_mirror = versions.to_vec();
+        in_mirror.retain(|(version, index)| {
+            let artifact = &stored_artifacts[*index];
+            pinned.contains(version)
+                && location.mirrors.contains(artifact.route.name())
+                && (!package.has_hashes() || needed_file_indices(package, artifact).is_ok())
+        });
+        if !in_mirror.is_empty() {
+            return (in_mirror, location.is_guess.then_some(url));
+        }
+    }
+    // The default index may be any mirror, and `warm --index` may have put one in the place of the main or an unknown index.
+    let has_default = package.indexes.iter().any(String::is_empty);
+    let named = || indexes().filter(|(url, _)| !url.is_empty() && !package.is_index_inferred);
+    let unknown = named().find(|(_, location)| location.mirrors.is_empty() || location.is_guess);
+    let replaced = unknown.or_else(|| named().next().filter(|_| !has_default));
+    let is_bound = replaced.is_some()
+        && unknown.is_none()
+        && !package.has_hashes()
+        && named().all(|(_, location)| !location.is_main);
+    (if is_bound { Vec::new() } else { versions.to_vec() }, replaced.map(|(url, _)| &**url))
 }
 
 pub(super) fn missing_packages_error(

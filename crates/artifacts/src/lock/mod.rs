@@ -4,6 +4,8 @@
 //! installation at a site that cannot download it.
 mod file;
 mod gaps;
+mod location;
+mod locator;
 mod machine;
 mod marker;
 mod npm;
@@ -26,6 +28,10 @@ mod yarn;
 
 pub use self::file::LockFormat;
 pub(crate) use self::gaps::WheelGap;
+pub use self::location::IndexLocation;
+pub use self::locator::{IndexLocator, main_mirror};
+pub(crate) use self::locator::{default_index, selects_no_host};
 pub use self::machine::{PythonVersion, TargetMachine};
+pub(crate) use self::package::describe_index;
 pub use self::package::{LockedPackage, OfferedFile, ParsedLockFile};
 pub use self::text::MAX_FILE_BYTES;

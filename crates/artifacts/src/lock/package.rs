@@ -1,5 +1,6 @@
 //! [`LockedPackage`]: one version that a lock file pins, and the choice among its files.
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use pep440_rs::Version;
@@ -8,12 +9,15 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use straightway_mirrors::{ArtifactName, Digest, Sha256, UpstreamLocation, find_preset};
 
+use super::location::IndexLocation;
 use super::machine::TargetMachine;
 
 /// Maximum number of packages in a lock file. Equal to the maximum number of files in a bundle.
 const MAX_PACKAGES: usize = 200_000;
 /// Maximum size in bytes of one package's entry in a lock file.
 pub(super) const MAX_ENTRY_BYTES: usize = 8 << 20;
+/// Stands for an index that is a folder or a variable, which no mirror serves.
+const INDEX_WITHOUT_URL: &str = "an index without a plain HTTP URL";
 
 /// A parsed lock file, reduced to the packages that the target machines need.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -42,8 +46,14 @@ pub struct LockedPackage {
     #[serde(default)]
     pub(super) is_wheel_only: bool,
     /// The URLs of the package's indexes in order of preference, without credentials. An empty string means the client's default index.
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) indexes: Vec<String>,
+    /// Whether the lock names no index, so that the first of `indexes` is derived from the URL of a file.
+    #[serde(default)]
+    pub(crate) is_index_inferred: bool,
+    /// Where the node serves each of `indexes`. Filled in only during an export.
+    #[serde(skip)]
+    pub(crate) locations: Vec<Arc<IndexLocation>>,
     /// Identifies the lock file that lists this package, by a digest of all its pinned versions. `--keep` records the digest, so that
     /// eviction protection can be ended for one lock file at a time.
     #[serde(default)]
@@ -168,6 +178,8 @@ impl LockedPackage {
             is_source_only: false,
             is_wheel_only: false,
             indexes: Vec::default(),
+            is_index_inferred: false,
+            locations: Vec::default(),
             lock: String::new(),
         })
     }
@@ -308,10 +320,21 @@ impl LockedPackage {
 
 /// Strips the credentials and query, which may be secret, from an HTTP(S) URL. Returns `None` for other schemes.
 pub(super) fn strip_url_secrets(text: &str) -> Option<String> {
-    let (scheme, rest) =
-        text.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"))?;
+    let (scheme, rest) = text.split_once("://")?;
+    let scheme = ["http", "https"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme))?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     Some(format!("{scheme}://{}/{}", authority.rsplit('@').next()?, path.split(['?', '#']).next()?))
+}
+
+/// Converts a lock's text for an index to an entry of [`LockedPackage::indexes`].
+pub(super) fn index_url(text: &str) -> String {
+    let other = if text.is_empty() { "" } else { INDEX_WITHOUT_URL };
+    strip_url_secrets(text).unwrap_or_else(|| other.to_owned())
+}
+
+/// Names an index in a message. A malformed URL is not shown, because its password may not have been recognized.
+pub(crate) fn describe_index(url: &str) -> String {
+    if url.contains(['@', '?', '#']) { INDEX_WITHOUT_URL.to_owned() } else { format!("{url:.200}") }
 }
 
 pub(super) fn file_name(url: &str) -> String {

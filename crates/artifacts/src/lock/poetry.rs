@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::machine::TargetMachine;
 use super::marker::may_match;
 use super::package::{
-    LockedPackage, ParsedLockFile, check_count, normalize_name, strip_url_secrets, version_of,
+    LockedPackage, ParsedLockFile, check_count, index_url, normalize_name, version_of,
 };
 use super::toml_parts::for_each_part;
 
@@ -110,7 +110,7 @@ impl Package {
             return lock.warn_skipped(&format!("pypi:{:.200}", self.name), source);
         }
         let mut package = LockedPackage::new("pypi", &self.name, &self.version, target_machines)?;
-        package.indexes.push(strip_url_secrets(&self.source.url).unwrap_or_default());
+        package.indexes.push(index_url(&self.source.url));
         // Poetry also lists files that it cannot install, such as installers for Windows.
         for Archive { file, hash } in
             self.files.iter().filter(|archive| version_of(&archive.file).is_some())

@@ -6,7 +6,9 @@ use serde::de::IgnoredAny;
 
 use super::machine::TargetMachine;
 use super::marker::matching_machines;
-use super::package::{LockedPackage, ParsedLockFile, file_name, strip_url_secrets, version_of};
+use super::package::{
+    LockedPackage, ParsedLockFile, file_name, index_url, strip_url_secrets, version_of,
+};
 use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
@@ -69,7 +71,10 @@ impl Package {
         let version = self.version.clone().or_else(|| version_of(&first_archive.file_name()));
         let mut package =
             LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), target_machines)?;
-        package.indexes.push(self.index.as_deref().and_then(strip_url_secrets).unwrap_or_default());
+        let inferred_index = first_archive.index().filter(|_| self.index.is_none());
+        package.is_index_inferred = inferred_index.is_some();
+        package.indexes.extend(inferred_index);
+        package.indexes.push(index_url(self.index.as_deref().unwrap_or_default()));
         for archive in archives() {
             let locked_hashes: Vec<_> = archive
                 .hashes
@@ -85,6 +90,14 @@ impl Package {
 }
 
 impl Archive {
+    /// The index that usually lists a file at this URL. pip writes no `index` into its locks.
+    fn index(&self) -> Option<String> {
+        let url = strip_url_secrets(&self.url)?;
+        let (root, _) =
+            ["/-/", "/packages/", "/files/"].iter().find_map(|folder| url.split_once(folder))?;
+        Some(format!("{root}/simple/"))
+    }
+
     fn file_name(&self) -> String {
         file_name(self.name.as_deref().unwrap_or(&self.url))
     }

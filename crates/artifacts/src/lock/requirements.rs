@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use super::machine::TargetMachine;
 use super::marker::matching_machines;
-use super::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, strip_url_secrets};
+use super::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, index_url};
 use super::pip_options::{FormatControl, expand_option};
 use super::text::{MAX_FILE_BYTES, normalize_newlines};
 use super::unread::format_parse_error;
@@ -100,19 +100,17 @@ impl RequirementsReader<'_> {
                 "--hash" => hashes.push(value.to_owned()),
                 "-r" | "--requirement" => self.include(path, value)?,
                 "-e" | "--editable" => self.skip_direct_reference(location, value)?,
-                "-i" | "--index-url" | "--pypi-url" => {
-                    self.index = strip_url_secrets(value).unwrap_or_default();
-                }
+                "-i" | "--index-url" | "--pypi-url" => self.index = index_url(value),
                 "--extra-index-url" if self.extra_indexes.len() >= MAX_INDEXES => {
                     return Err(format!(
                         "there are more than {MAX_INDEXES} indexes; split the file"
                     ));
                 }
-                "--extra-index-url" => self.extra_indexes.extend(strip_url_secrets(value)),
+                "--extra-index-url" => self.extra_indexes.push(index_url(value)),
                 "--no-binary" => self.formats.no_binary(value)?,
                 "--only-binary" => self.formats.only_binary(value)?,
                 "-f" | "--find-links" => self.lock.warn(format!(
-                    "{location}: --find-links is ignored, so all packages must be in an index"
+                    "{location}: --find-links is ignored, so its packages are looked up in the indexes, where a stranger may have the same name; pin them with --hash, or name their index with --index"
                 ))?,
                 // Ignore the remaining options, which do not affect the files that a pinned version needs.
                 _ => {}

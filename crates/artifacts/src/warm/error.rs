@@ -43,7 +43,7 @@ pub enum WarmError {
         /// The problem, worded to follow the path in the error message, such as `names no commit`.
         why: String,
     },
-    /// The package index has the project, but not the version that the lock file pins.
+    /// No index that may be asked has the wanted version of a package.
     #[error("{0}")]
     NotInIndex(String),
     /// The files to warm do not fit into the cache.

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use straightway_mirrors::Digest;
 
 use super::error::WarmError;
+use super::indexes::IndexPlan;
 use super::platform::Platform;
 use super::requests::{ClientRequest, ResponseSummary, WarmClient};
 use super::retry::RetryState;
@@ -29,8 +30,8 @@ pub struct WarmOptions {
     pub skips_carry_over: bool,
     /// Overrides the Hugging Face mirror path that the node reports. Ends with a slash.
     pub huggingface_path: Option<String>,
-    /// Paths of Python indexes on the node, each with a trailing slash. Packages from a lock file use them in addition to the default
-    /// index. Other packages use them instead of the default index.
+    /// Paths of Python indexes and npm registries on the node, each with a trailing slash. Packages from a lock file use them in addition to
+    /// the default index, and in place of an unknown one. Other packages use them instead of the default index.
     pub indexes: Vec<String>,
     /// The `Authorization` header for requests for models.
     pub hub_login: Option<HeaderValue>,
@@ -74,6 +75,7 @@ pub(super) struct TargetLister<'a> {
     pub(super) requests: WarmClient<'a>,
     pub(super) retries: &'a RetryState<'a>,
     pub(super) options: &'a WarmOptions,
+    pub(super) indexes: &'a IndexPlan,
     /// The path of the mirror, which ends with a slash.
     pub(super) mirror_path: &'a str,
     pub(super) login: Option<&'a HeaderValue>,

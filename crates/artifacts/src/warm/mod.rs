@@ -7,11 +7,13 @@ mod carry_over;
 mod docker;
 mod error;
 mod huggingface;
+mod indexes;
 mod keeper;
 mod listing;
 mod locked;
 mod npm;
 mod observer;
+mod packages;
 mod platform;
 mod pypi;
 mod requests;
@@ -32,7 +34,7 @@ pub use self::selection::{FilePattern, FileSelection};
 pub use self::summary::WarmSummary;
 pub use self::target::{WarmTarget, encode_request_target};
 pub use self::transport::{
-    BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, TRANSIENT_HEADER,
-    Transport,
+    BUCKET_QUERY_PREFIX, INDEX_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
+    TRANSIENT_HEADER, Transport,
 };
 pub use self::warming::WarmRun;

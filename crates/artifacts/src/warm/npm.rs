@@ -6,7 +6,6 @@ use straightway_mirrors::ArtifactName;
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
-use super::locked::url_to_node_path;
 use super::requests::ClientRequest;
 use super::target::encode_request_target;
 use crate::lock::LockedPackage;
@@ -37,21 +36,11 @@ struct Dist {
 /// version.
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
+    registry: &str,
     name: &ArtifactName,
     locked_package: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    // Use the lock file's registry URL if it points to another path on this node, because an npm scope may have its own mirror.
-    let registry_path = locked_package
-        .and_then(|package| url_to_node_path(lister.requests.0, package.indexes.first()?));
-    let other_mirror = registry_path.filter(|path| !path.starts_with(lister.mirror_path));
-    let path = format!(
-        "{}{}",
-        other_mirror.as_deref().unwrap_or(lister.mirror_path),
-        encode_request_target(&name.repository).replace('/', "%2f")
-    );
-    if other_mirror.is_some() {
-        lister.mirror_path = "/";
-    }
+    let path = format!("{registry}{}", encode_request_target(&name.repository).replace('/', "%2f"));
     let request = ClientRequest { accept: Some(ACCEPT), ..lister.build_get(path) };
     let document = lister.fetch_document(request.clone()).await?;
     let Package { tags, versions } = document.json()?;
@@ -61,8 +50,9 @@ pub(super) async fn list(
     let link = link.ok_or_else(|| {
         let suggestion =
             tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
-        let reason = format!("is not in the registry; name a tag or an exact version{suggestion}");
-        WarmError::unusable(&name.to_string(), reason)
+        WarmError::NotInIndex(format!(
+            "{name} is not in the registry; name a tag or an exact version{suggestion}"
+        ))
     })?;
     let tarball =
         WantedResponse::file(lister.build_get(lister.resolve_link(&document, link)?), None);

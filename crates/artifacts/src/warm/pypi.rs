@@ -4,7 +4,6 @@ use straightway_mirrors::{ArtifactName, ProjectFile, UpstreamLocation};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
-use super::locked::index_paths;
 use super::requests::ClientRequest;
 use crate::lock::LockedPackage;
 
@@ -19,51 +18,8 @@ struct ReleaseFile {
     file: ProjectFile,
 }
 
-/// Adds the selected files of a Python release, and their metadata, to `lister`. Uses the first index that has the release. Returns the
-/// resolved version.
+/// Adds the selected files of a Python release in `index`, and their metadata, to `lister`. Returns the resolved version.
 pub(super) async fn list(
-    lister: &mut TargetLister<'_>,
-    name: &ArtifactName,
-    locked_package: Option<&LockedPackage>,
-) -> Result<String, WarmError> {
-    let mirror_path = lister.mirror_path;
-    let mut paths = lister.options.indexes.clone();
-    let default_index = format!("{mirror_path}simple/");
-    if paths.is_empty() || locked_package.is_some() {
-        paths.push(default_index.clone());
-    }
-    if let Some(package) = locked_package {
-        paths = index_paths(lister.requests.0, &package.indexes, &paths);
-    }
-    let has_hashes = locked_package.is_some_and(LockedPackage::has_hashes);
-    let mut failures = Vec::new();
-    for index in paths {
-        // For any index but the default, allow links to every path on the node, because only the node knows that mirror's root. This is
-        // safe because the links are fetched without credentials.
-        lister.mirror_path = if index == default_index { mirror_path } else { "/" };
-        lister.wanted_responses.clear();
-        let error = match list_from_index(lister, &index, name, locked_package).await {
-            Ok(version) => return Ok(version),
-            Err(error) => error,
-        };
-        // Try the next index only if the package is absent, or if the lock file's hashes will verify it. After any other failure, the next
-        // index could supply an attacker's package of the same name.
-        let priority = match &error {
-            WarmError::Refused { status, .. } if matches!(status.as_u16(), 403 | 404) => 0,
-            WarmError::NotInIndex(_) => 1,
-            WarmError::Unusable { .. } if has_hashes => 2,
-            _ => return Err(error),
-        };
-        failures.push((priority, error));
-    }
-    let failure =
-        failures.into_iter().max_by_key(|(priority, _)| *priority).map(|(_, error)| error);
-    Err(failure.unwrap_or_else(|| {
-        WarmError::unusable(&name.to_string(), "has no index; name one with --index")
-    }))
-}
-
-async fn list_from_index(
     lister: &mut TargetLister<'_>,
     index: &str,
     name: &ArtifactName,

@@ -20,14 +20,17 @@ use straightway_proxy::{
 
 use super::error::{WarmError, display_path};
 use super::transport::{
-    BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, TRANSIENT_HEADER,
-    Transport,
+    BUCKET_QUERY_PREFIX, INDEX_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
+    TRANSIENT_HEADER, Transport,
 };
+use crate::lock::IndexLocation;
 
 /// Maximum number of bytes read from an error response or a cache check report.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
 /// Maximum number of bytes read from one page of a bucket listing.
 const MAX_PAGE_BYTES: usize = 16 << 20;
+/// Maximum length of an index URL about which the node is asked, so that the question fits into a header.
+const MAX_INDEX_URL_BYTES: usize = 2048;
 const MAX_REDIRECTS: usize = 10;
 /// Maximum number of retries when the node's per-client rate limit rejects a request.
 const MAX_RATE_LIMIT_RETRIES: usize = 60;
@@ -259,6 +262,29 @@ impl WarmClient<'_> {
         }
         let reply = self.send(Method::OPTIONS, preset_info.path, headers).await?;
         Ok(header_str(reply.headers(), MIRROR_PATH_HEADER).unwrap_or(preset_info.path).to_owned())
+    }
+
+    /// Asks the node at `path` where it serves the index at `url`. Returns `None` if the node's release cannot tell.
+    pub(super) async fn locate_index(
+        self,
+        kind: &dyn Preset,
+        path: &str,
+        url: &str,
+    ) -> Result<Option<IndexLocation>, WarmError> {
+        if url.len() > MAX_INDEX_URL_BYTES {
+            return Ok(Some(IndexLocation::default()));
+        }
+        let url = utf8_percent_encode(url, NON_ALPHANUMERIC);
+        let question = format!("{INDEX_QUERY_PREFIX}{} {url}", kind.about().name);
+        let mut headers = HeaderMap::new();
+        if let Ok(header_value) = question.try_into() {
+            headers.insert(EXPLAIN_HEADER.0, header_value);
+        }
+        let reply = self.send(Method::OPTIONS, path, headers).await?;
+        if !reply.status().is_success() {
+            return Err(error_from_reply(self.0, path, false, reply).await);
+        }
+        Ok(serde_json::from_slice(&read_body(reply, MAX_MESSAGE_BYTES).await).ok())
     }
 
     /// Resolves `link` against `path`. Returns `None` if the link points outside the node.

@@ -10,6 +10,8 @@ use super::error::WarmError;
 pub const MIRROR_QUERY_PREFIX: &str = "mirror=";
 /// The response header in which the node returns the mirror path requested with [`MIRROR_QUERY_PREFIX`].
 pub const MIRROR_PATH_HEADER: &str = "straightway-mirror";
+/// Prefix of the header value that asks the node where it serves a lock's index, as in `index=pypi URL`. The URL is percent-encoded.
+pub const INDEX_QUERY_PREFIX: &str = "index=";
 /// Prefix of the header value that asks the node for a bucket listing. It is followed by the previous page's continuation token,
 /// percent-encoded.
 pub const BUCKET_QUERY_PREFIX: &str = "objects=";

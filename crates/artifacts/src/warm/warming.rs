@@ -1,6 +1,7 @@
 //! [`WarmRun`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
 mod confirm;
 mod download;
+mod indexes;
 mod item;
 mod keeping;
 mod needed;
@@ -21,6 +22,7 @@ use straightway_proxy::explain::CheckReport;
 use self::item::WarmItem;
 use self::keeping::KeepLease;
 use super::error::WarmError;
+use super::indexes::IndexPlan;
 use super::keeper::Keeper;
 use super::listing::{TargetLister, WantedResponse, WarmOptions};
 use super::observer::WarmObserver;
@@ -31,7 +33,7 @@ use super::selection::FileSelection;
 use super::summary::WarmSummary;
 use super::target::WarmTarget;
 use super::transport::Transport;
-use super::{bucket, docker, huggingface, npm, pypi};
+use super::{bucket, docker, huggingface, packages};
 use crate::keep::messages::{ChoiceQuery, ChoiceRequest, KeepSummary, KeptChoice};
 use crate::lock::WheelGap;
 use crate::needs::ModelDependency;
@@ -48,6 +50,7 @@ pub struct WarmRun<'a> {
     options: &'a WarmOptions,
     observer: &'a dyn WarmObserver,
     targets: Vec<TargetState>,
+    indexes: IndexPlan,
     items: Vec<WarmItem>,
     capacity: SiteCapacity,
     created_keeps: Option<Vec<KeepSummary>>,
@@ -90,6 +93,7 @@ impl<'a> WarmRun<'a> {
             options,
             observer,
             targets: targets.map(TargetState::new).collect(),
+            indexes: IndexPlan::default(),
             items: Vec::new(),
             capacity: SiteCapacity::default(),
             created_keeps: None,
@@ -251,6 +255,7 @@ impl<'a> WarmRun<'a> {
                 self.targets[index].kept_choices = keeper.choices(query).await?;
             }
         }
+        self.plan_indexes(&mirror_paths).await?;
         self.list_targets(0..self.targets.len(), &mirror_paths).await?;
         if self.options.with_needed { self.list_dependencies(&mirror_paths).await } else { Ok(()) }
     }
@@ -286,7 +291,7 @@ impl<'a> WarmRun<'a> {
                 }
             }
         }
-        for warning in WheelGap::warnings(&gaps) {
+        for warning in self.indexes.take_warnings().into_iter().chain(WheelGap::warnings(&gaps)) {
             self.observer.warn(&warning);
         }
         Ok(())
@@ -334,6 +339,7 @@ impl<'a> WarmRun<'a> {
             requests,
             retries,
             options,
+            indexes: &self.indexes,
             mirror_path,
             login,
             kept_choices,
@@ -350,8 +356,9 @@ impl<'a> WarmRun<'a> {
         name.version = Some(match kind {
             RecordKind::HuggingFace => huggingface::list(&mut lister, &name, selection).await?,
             RecordKind::Docker => docker::list(&mut lister, &mut name).await?,
-            RecordKind::PyPi => pypi::list(&mut lister, &name, locked_package).await?,
-            RecordKind::Npm => npm::list(&mut lister, &name, locked_package).await?,
+            RecordKind::PyPi | RecordKind::Npm => {
+                packages::list(&mut lister, &name, locked_package).await?
+            }
         });
         for warning in &lister.warnings {
             self.observer.warn(&format!("{target} {warning}"));

@@ -24,6 +24,7 @@ use crate::artifacts::export_fields::{
     MISSING_MEMBERS_HEADER, PIECES_TYPE, WARNING_HEADER,
 };
 use crate::http::problem::Problem;
+use crate::http::warming::with_locator;
 use crate::state::NodeState;
 use crate::transfer_threads;
 
@@ -51,11 +52,14 @@ pub(super) async fn answer(
         Some(..=MAX_SHORT_REQUEST_BYTES) => None,
         _ => Some(with_keepalive(&head.extensions, LONG_REQUEST_LOCK.acquire()).await),
     };
-    let export_request: ExportRequest =
+    let mut export_request: ExportRequest =
         read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
     if let Some(host) = &export_request.host {
         operator.host.clone_from(host);
     }
+    with_locator(node, proxy, &operator.host, |locator| {
+        locator.locate_all(&mut export_request.locked);
+    });
     let threads = transfer_threads::handle().map_err(|error| {
         Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -1,43 +1,59 @@
-//! The questions that `warm` asks with `OPTIONS`: where a mirror is, which objects a bucket has, and whether a response is stored.
+//! The questions that `warm` asks with `OPTIONS`: where a mirror or a lock's index is, which objects a bucket has, and whether a response is stored.
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::CACHE_CONTROL;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
-use straightway_artifacts::warm::{BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX};
+use straightway_artifacts::lock::{IndexLocator, main_mirror};
+use straightway_artifacts::warm::{
+    BUCKET_QUERY_PREFIX, INDEX_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX,
+};
 use straightway_mirrors::{Preset, find_preset};
 use straightway_proxy::explain::{CHECK_COMMAND, EXPLAIN_HEADER};
-use straightway_proxy::{Proxy, ProxyRequest, Route};
+use straightway_proxy::route::HostPattern;
+use straightway_proxy::{Proxy, ProxyRequest};
 
 use super::authorize::{authorize, is_in_allow_clients};
 use super::body::Body;
 use super::exchange::Exchange;
+use super::host::is_served;
 use super::problem::Problem;
 use super::{admission, proxied};
 use crate::auth::GuardedAction;
+use crate::certificate::ServedCertificate;
 use crate::state::NodeState;
 
-/// Handles the `OPTIONS` queries of `straightway warm`: a mirror's path, a bucket listing, or whether a response is cached. Returns `None`
-/// for other requests, or if no suitable route matches.
+/// Handles the `OPTIONS` queries of `straightway warm`: the path of a mirror or an index, a bucket listing, or whether a response is
+/// cached. Returns `None` for other requests, or if no suitable route matches.
 pub(super) async fn handle(
     exchange: &Exchange,
     proxy: &Arc<Proxy>,
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     let node = exchange.node();
-    if let Some(kind) = requested_kind(&parts.headers) {
-        let routes = proxy.routes.load();
-        let host = proxied::host_of(&parts.uri, &parts.headers);
-        let path = mirror_path(proxy, host, kind);
-        if let Some(path) = path.as_ref().filter(|_| node.tokens.has_private_paths())
-            && let Ok(Some(route)) = routes.choose(host, path)
+    let host = proxied::host_of(&parts.uri, &parts.headers);
+    // An answer names only paths that the client may read.
+    let check_access = |path: &str| {
+        if node.tokens.has_private_paths()
+            && let Ok(Some(route)) = proxy.routes.load().choose(host, path)
             && is_in_allow_clients(exchange, route) != Some(true)
         {
-            authorize(node, &parts.headers, GuardedAction::Read(path))?;
+            return authorize(node, &parts.headers, GuardedAction::Read(path));
         }
+        Ok(())
+    };
+    if let Some(kind) = requested_kind(&parts.headers) {
+        let path = mirror_path(proxy, host, kind);
+        path.as_deref().map(check_access).transpose()?;
         return Ok(Some(mirror_path_response(path).map(|()| Body::Empty)));
+    }
+    if let Some((kind, url)) = requested_index(&parts.headers) {
+        let mut location = with_locator(node, proxy, host, |locator| locator.locate(kind, &url));
+        location.path.as_deref().map(check_access).transpose()?;
+        location.offline_paths.retain(|path| check_access(path).is_ok());
+        return Ok(Some(report_response(serde_json::to_vec(&location).unwrap_or_default().into())));
     }
     let page_token = requested_page(&parts.headers);
     if page_token.is_none()
@@ -61,9 +77,44 @@ pub(super) async fn handle(
         Some(page_token) => list_bucket(proxy, &request, &page_token).await?,
         None => check_cached(node, proxy, &request).await,
     };
+    Ok(Some(report_response(report)))
+}
+
+fn report_response(report: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::from(report));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(Some(response))
+    response
+}
+
+/// Calls `work` with the node's routes and names, for a command that reaches the node at `host`.
+pub(crate) fn with_locator<T>(
+    node: &NodeState,
+    proxy: &Proxy,
+    host: &str,
+    work: impl FnOnce(&IndexLocator<'_>) -> T,
+) -> T {
+    let settings = &node.request_settings;
+    let names = node.certificate.as_ref().map(ServedCertificate::names).unwrap_or_default();
+    let certified: Vec<HostPattern> = names.iter().filter_map(|name| name.parse().ok()).collect();
+    let is_own_name = |url: &Uri| {
+        is_served(url, &settings.hosts)
+            || certified.iter().any(|pattern| pattern.fits(url.host().unwrap_or_default()))
+    };
+    let public_url = settings.public_url.as_ref();
+    work(&IndexLocator {
+        routes: &proxy.routes.load(),
+        host,
+        public_url,
+        is_own_name: &is_own_name,
+    })
+}
+
+/// If the request asks where the node serves an index, returns its kind and URL.
+fn requested_index(headers: &HeaderMap) -> Option<(&'static dyn Preset, String)> {
+    let question =
+        headers.get(EXPLAIN_HEADER.0)?.to_str().ok()?.strip_prefix(INDEX_QUERY_PREFIX)?;
+    let (kind, url) = question.split_once(' ')?;
+    Some((find_preset(kind)?, percent_decode_str(url).decode_utf8_lossy().into_owned()))
 }
 
 /// Checks whether the response to `request` is cached, and returns the [`CheckReport`](straightway_proxy::explain::CheckReport) as JSON.
@@ -103,24 +154,9 @@ pub(crate) fn requested_kind(headers: &HeaderMap) -> Option<&'static dyn Preset>
     find_preset(headers.get(EXPLAIN_HEADER.0)?.to_str().ok()?.strip_prefix(MIRROR_QUERY_PREFIX)?)
 }
 
-/// Finds the path of a mirror of type `kind` that is reachable under `host`. Prefers the type's default path, then the first matching
-/// route.
+/// Finds the path of the main mirror of type `kind` for clients of `host`.
 pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Option<String> {
-    let routes = proxy.routes.load();
-    let preset_info = kind.about();
-    let is_of_kind = |route: &Arc<Route>| {
-        route
-            .settings
-            .mirror
-            .as_ref()
-            .is_some_and(|mirror| mirror.preset.about().name == preset_info.name)
-    };
-    let paths = routes.iter().filter(|route| is_of_kind(route)).map(|route| &*route.settings.path);
-    let reaches_mirror = |path: &&str| {
-        let matched_route = routes.choose(host, path).ok().flatten();
-        matched_route.is_some_and(|route| is_of_kind(route) && route.settings.path == *path)
-    };
-    [preset_info.path].into_iter().chain(paths).find(reaches_mirror).map(str::to_owned)
+    main_mirror(&proxy.routes.load(), host, kind).map(|route| route.settings.path.clone())
 }
 
 /// Builds a 204 response that reports a mirror's `path` in a header. The header is omitted if `path` is `None`.

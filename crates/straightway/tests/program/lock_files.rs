@@ -40,7 +40,7 @@ fn connected() -> (Origin, Setup) {
 
 /// Runs a command in the node's directory, and returns all that it has printed.
 #[track_caller]
-fn run(setup: &Setup, words: &str, code: i32) -> String {
+pub(crate) fn run(setup: &Setup, words: &str, code: i32) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
     command.args([
         "--url",

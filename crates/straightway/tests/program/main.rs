@@ -23,6 +23,7 @@ mod health;
 mod kill_nine;
 mod listeners;
 mod lock_files;
+mod lock_indexes;
 mod lost_artifacts;
 mod manual;
 mod many_files;

@@ -49,7 +49,7 @@ pub(super) struct WarmArgs {
     /// Also warm the repositories that models need, with all their files: the base of an adapter, and remote code
     #[arg(long)]
     with_needed: bool,
-    /// Index at the node for pypi: names, or a further one for a lock, such as /pytorch/cu128/; repeatable [default: /pypi/simple/]
+    /// Index at the node for pypi: names, or one for a lock that the node cannot tell, such as /pytorch/cu128/; repeatable [default: /pypi/simple/]
     #[arg(long, value_name = "PATH|URL")]
     index: Vec<String>,
     /// Path of the huggingface mirror, if the node has several [default: /huggingface/, or else that of the first one]
@@ -166,6 +166,7 @@ impl WarmArgs {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
         let has_python_release = targets.iter().any(WarmTarget::is_python);
+        let has_lock = targets.iter().any(|target| matches!(target, WarmTarget::Locked(_)));
         let has_folder = targets.iter().any(|target| target.folder().is_some());
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
@@ -183,7 +184,9 @@ impl WarmArgs {
         let to_folder_path =
             |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);
         let indexes = self.index.iter().map(|text| match WarmTarget::read(text, node) {
-            _ if !has_python_release => Err("it is for pypi: names, and there is none".to_owned()),
+            _ if !has_python_release && !has_lock => {
+                Err("it is for pypi: names and locks, and there is none".to_owned())
+            }
             Ok(WarmTarget::Path(path)) if !path.contains('?') => Ok(to_folder_path(&path)),
             _ => Err("write the path or URL of the index at the node, such as /pytorch/cu128/"
                 .to_owned()),

@@ -1,0 +1,41 @@
+//! Locates the indexes of the locks before any package is looked up.
+use std::collections::{BTreeMap, HashMap};
+
+use super::WarmRun;
+use crate::warm::error::WarmError;
+use crate::warm::indexes::IndexPlan;
+use crate::warm::target::WarmTarget;
+
+impl WarmRun<'_> {
+    /// Makes the run's [`IndexPlan`]. Fails the packages that may be looked up nowhere, with one error for each unknown index.
+    pub(super) async fn plan_indexes(
+        &mut self,
+        mirror_paths: &HashMap<&'static str, String>,
+    ) -> Result<(), WarmError> {
+        let mut positions = Vec::new();
+        let mut packages = Vec::new();
+        for (position, state) in self.targets.iter().enumerate() {
+            if let WarmTarget::Locked(package) = &state.target {
+                positions.push(position);
+                packages.push(&**package);
+            }
+        }
+        let plan =
+            IndexPlan::ask(self.requests, &packages, &self.options.indexes, mirror_paths).await?;
+        let mut refused = BTreeMap::new();
+        for (position, package) in positions.into_iter().zip(packages) {
+            let kind = package.name.kind;
+            let mirror_path = mirror_paths.get(kind.about().name).map_or("/", String::as_str);
+            let choice = plan.choose(kind, mirror_path, Some(package));
+            if let Some(url) = choice.ends_at.filter(|_| choice.candidates.is_empty()) {
+                let entry = refused.entry((url, mirror_path));
+                entry.or_insert_with(|| (&package.name, Vec::new())).1.push(position);
+            }
+        }
+        for ((url, mirror_path), (name, targets)) in refused {
+            self.fail(&targets, &plan.refusal(url, name, targets.len(), mirror_path), true);
+        }
+        self.indexes = plan;
+        Ok(())
+    }
+}
