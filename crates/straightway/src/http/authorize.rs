@@ -1,7 +1,7 @@
 //! Authorization: rejects requests whose token lacks the permission, and cross-site writes from web pages.
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN};
+use http::header::{AUTHORIZATION, HOST, ORIGIN};
 use http::{HeaderMap, StatusCode, Uri};
 use straightway_artifacts::Requester;
 use straightway_proxy::Route;
@@ -19,14 +19,20 @@ pub(crate) fn authorize(
     headers: &HeaderMap,
     action: GuardedAction<'_>,
 ) -> Result<(), Problem> {
-    if matches!(action, GuardedAction::Write(_))
-        && is_untrusted_web_origin(node, headers)
-        && !node.tokens.has_any()
-    {
+    if matches!(action, GuardedAction::Write(_)) && !node.tokens.has_any() {
+        refuse_web_pages(node, headers)?;
+    }
+    check_token(node, headers, action)
+        .map_err(|refusal| token_error(node, headers, refusal, action))
+}
+
+/// Rejects a write that a browser sends from an untrusted site.
+pub(super) fn refuse_web_pages(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
+    if is_untrusted_web_origin(node, headers) {
         let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
-    check_token(node, headers, action).map_err(|refusal| token_error(node, refusal, action))
+    Ok(())
 }
 
 /// Returns the request's token name and client address, which the change history records.
@@ -62,7 +68,7 @@ pub(super) fn authorize_aliases<'a>(
         return Ok(());
     };
     let result = node.tokens.authorize_any(headers, paths.iter().map(|path| action(path)));
-    result.map_err(|refusal| token_error(node, refusal, action(private_path)))
+    result.map_err(|refusal| token_error(node, headers, refusal, action(private_path)))
 }
 
 /// Whether the client is in the route's `allow_clients` list, or `None` if the route has no list. Other cluster members always count as
@@ -86,8 +92,14 @@ pub(super) fn authorize_purge(
     route.aliases(target).iter().map(|path| may_write(path)).reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn token_error(node: &NodeState, refusal: TokenRefusal, action: GuardedAction<'_>) -> Problem {
-    match (refusal, action) {
+fn token_error(
+    node: &NodeState,
+    headers: &HeaderMap,
+    refusal: TokenRefusal,
+    action: GuardedAction<'_>,
+) -> Problem {
+    let is_wrong = refusal == TokenRefusal::Unknown && headers.contains_key(AUTHORIZATION);
+    let problem = match (refusal, action) {
         // Send container clients only a `Basic` challenge. They would treat the realm of a `Bearer` challenge as the URL of a token
         // service.
         (TokenRefusal::Unknown, GuardedAction::Read(path))
@@ -104,7 +116,8 @@ fn token_error(node: &NodeState, refusal: TokenRefusal, action: GuardedAction<'_
             let detail = "the token does not allow this; use one whose path and access do";
             Problem::new(StatusCode::FORBIDDEN, detail)
         }
-    }
+    };
+    if is_wrong { problem.for_wrong_token() } else { problem }
 }
 
 /// Whether the request may read the object under `key`. Used when a response reveals objects other than the requested one, as a listing

@@ -85,6 +85,12 @@ impl Problem {
         Self::new(StatusCode::UNAUTHORIZED, detail).with(WWW_AUTHENTICATE, challenge)
     }
 
+    /// Rewords a 401 error for a client that has sent a login.
+    pub(crate) fn for_wrong_token(self) -> Self {
+        let detail = "the node does not know the token that was sent, which may be mistyped or withdrawn; this request needs a token of the node, so ask its operator for the current one";
+        Self { detail: detail.to_owned(), ..self }
+    }
+
     /// Creates a 405 error that lists the methods in `allow`.
     pub fn method(allow: &'static str) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"))
