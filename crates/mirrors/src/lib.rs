@@ -8,11 +8,12 @@
 //!                                                                            +--> Preset::lookups --> what the index says about a file
 //! ```
 //! A preset holds the rules for mirroring one kind of service. To add one, create a file in `presets/` and an entry in [`PRESETS`]. Most
-//! presets need only [`Preset::about`], [`Preset::client_setting`] and [`Preset::classify`].
+//! presets need only [`Preset::about`], [`Preset::client_setup`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
 mod audit;
 pub mod bundle;
+mod client_setup;
 mod digest;
 mod document;
 mod entry;
@@ -37,6 +38,7 @@ mod ties;
 mod xet;
 
 pub use audit::Audit;
+pub use client_setup::{ClientSetting, ClientSetup, ClientToken};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
     DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,

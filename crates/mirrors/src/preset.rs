@@ -4,6 +4,7 @@ use std::fmt;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
+use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;
 use crate::kind::{ArtifactShape, RecordKind};
@@ -117,13 +118,8 @@ pub trait Preset: fmt::Debug + Sync {
     /// Returns the preset's static properties.
     fn about(&self) -> &'static PresetInfo;
 
-    /// Returns the command or configuration line that points a client at the mirror. `url` has no trailing slash.
-    fn client_setting(&self, url: &str) -> String;
-
-    /// Returns the command or configuration line that makes a client authenticate to the node, with a placeholder for the token.
-    fn client_login(&self, url: &str) -> String {
-        self.client_setting(&url.replacen("://", "://team:$TOKEN@", 1))
-    }
+    /// Returns the settings that make clients use the mirror at `url`, which has no trailing slash.
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup;
 
     /// Decides how to cache `path`, given the client's `Accept` header. Returns `None` if requests are forwarded without caching.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;

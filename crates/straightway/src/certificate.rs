@@ -42,6 +42,14 @@ impl ServedCertificate {
     }
 }
 
+/// Whether a certificate in DER names itself as its issuer.
+pub(crate) fn is_self_issued(certificate: &[u8]) -> bool {
+    let tbs_certificate = AnyRef::from_der(certificate).ok().and_then(|whole| fields(whole).next());
+    let sequences = tbs_certificate.into_iter().flat_map(fields);
+    let sequences: Vec<_> = sequences.filter(|field| field.tag() == Tag::Sequence).collect();
+    matches!(&sequences[..], [_algorithm, issuer, _validity, subject, ..] if issuer == subject)
+}
+
 /// Reads `tbsCertificate.validity.notAfter` (RFC 5280 §4.1).
 fn not_after_s(certificate: &[u8]) -> Option<u64> {
     let tbs_certificate = fields(AnyRef::from_der(certificate).ok()?).next()?;

@@ -1,5 +1,6 @@
-//! Lists a node's mirrors with their client configuration, for the startup output, `GET /` and `/api/mirrors`.
-use serde::Serialize;
+//! Lists a node's mirrors with their client configuration, for the startup output, `GET /`, `/api/mirrors` and `env`.
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::{ClientSetting, ClientToken};
 use straightway_proxy::{PublicUrl, redacted};
 
 use crate::auth::Tokens;
@@ -19,6 +20,25 @@ pub(crate) struct ListedMirror {
     /// Instructions for giving the client a token, or `None` if the mirror is public.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) login: Option<String>,
+}
+
+/// The node's answer to the command `env`, which derives the settings itself, so that only the token's owner puts the token into them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadableMirrors {
+    pub(crate) mirrors: Vec<ReadableMirror>,
+    /// Whether the client may read all mirrors of the node.
+    pub(crate) is_complete: bool,
+}
+
+/// A mirror of which the client may read all or a part.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReadableMirror {
+    pub(crate) kind: String,
+    pub(crate) path: String,
+    /// The mirror's URL, without a slash at its end.
+    pub(crate) url: String,
+    /// Whether the client may read more of the mirror with its token than without.
+    pub(crate) needs_token: bool,
 }
 
 impl ListedMirror {
@@ -45,12 +65,14 @@ impl ListedMirror {
         };
         let path = route.path.trim_end_matches('/');
         let url = format!("{}://{host}{port}{}{path}", base.scheme(), base.prefix());
+        let setup = preset.client_setup(&url, ClientToken::Placeholder);
+        let first_line = |settings: &[ClientSetting]| settings.first().map(ToString::to_string);
         Some(Self {
             kind: preset.about().name,
             path: route.path.clone(),
             origin: format_origins(route, true),
-            setting: preset.client_setting(&url),
-            login: tokens.is_private(&route.path).then(|| preset.client_login(&url)),
+            setting: first_line(&setup.address)?,
+            login: first_line(&setup.login).filter(|_| tokens.is_private(&route.path)),
             url,
         })
     }

@@ -33,6 +33,17 @@ pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option
     )
 }
 
+/// Replaces a loopback host in an `https` URL if the node's certificate does not cover it. Commands on the server accept that certificate
+/// under any name, but other clients do not.
+pub(crate) fn with_certified_host(node: &NodeState, url: PublicUrl) -> PublicUrl {
+    let (host, port) = split_port(url.authority());
+    let is_local_tls = url.scheme() == "https" && is_local(host);
+    let Some(certificate) = node.certificate.as_ref().filter(|_| is_local_tls) else { return url };
+    let authority = certificate_host(host, &certificate.names()) + port;
+    let certified = PublicUrl::from_authority(true, &authority);
+    certified.and_then(|certified| certified.with_prefix(url.prefix())).unwrap_or(url)
+}
+
 /// Corrects a guessed `HOST:PORT`. If the certificate's `certificate_names` do not cover the host, replaces the host. Then looks up the
 /// port in `host_ports` (from `--host`), first for the new host and then for the guessed host. If neither is listed, the guessed port
 /// stays.

@@ -1,4 +1,5 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
+use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::index_table::{IndexFormat, RowScanner, scan_file_prefix, scan_lines, text_of};
 use crate::lookup::{IndexEntry, Search};
@@ -45,12 +46,12 @@ impl Preset for Apt {
         const { &PresetInfo::registry("apt", "/apt/", "`apt-cache policy` prints it") }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("in apt's sources: URIs: {url}")
-    }
-
-    fn client_login(&self, url: &str) -> String {
-        format!("in /etc/apt/auth.conf.d/straightway.conf: machine {url} login team password TOKEN")
+    fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {
+        let address = format!("in apt's sources: URIs: {url}");
+        let login = format!(
+            "in /etc/apt/auth.conf.d/straightway.conf: machine {url} login team password TOKEN"
+        );
+        ClientSetup::manual(address, login)
     }
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {

@@ -1,5 +1,6 @@
 //! The preset for conda channels. Package digests are not verified, because the index that lists them is too large to search for each
 //! package.
+use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::RepodataFormat;
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode};
@@ -24,8 +25,16 @@ impl Preset for Conda {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("CONDA_CHANNEL_ALIAS={url} MAMBA_CHANNEL_ALIAS={url}")
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
+        let aliases = |url: &str| {
+            let names = ["CONDA_CHANNEL_ALIAS", "MAMBA_CHANNEL_ALIAS"];
+            ClientSetting::Variables(names.map(|name| (name, url.to_owned())).into())
+        };
+        ClientSetup {
+            address: vec![aliases(url)],
+            login: vec![aliases(&token.in_url(url))],
+            ca_variables: &["CONDA_SSL_VERIFY", "MAMBA_SSL_VERIFY"],
+        }
     }
 
     fn ties(&self, path: &str) -> Option<IndexRelations> {

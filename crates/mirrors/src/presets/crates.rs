@@ -3,6 +3,7 @@
 //! The node rewrites `config.json` so that downloads go to the node. It finds the real download URLs in the origin's `config.json`.
 use serde::Deserialize;
 
+use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::index_table::{IndexFormat, scan_lines};
@@ -59,14 +60,13 @@ impl Preset for Crates {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!(
+    fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {
+        let address = format!(
             "at the top of .cargo/config.toml: source = {{ crates-io.replace-with = \"straightway\", straightway.registry = \"sparse+{url}/\" }}"
-        )
-    }
-
-    fn client_login(&self, _url: &str) -> String {
-        "cargo sends none with this setting, so list its machines in allow_clients".to_owned()
+        );
+        let login =
+            "cargo sends none with this setting, so list its machines in allow_clients".to_owned();
+        ClientSetup::manual(address, login)
     }
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {

@@ -7,6 +7,7 @@ use http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
+use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::preset::{
     Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, file_name, header,
@@ -44,15 +45,14 @@ impl Preset for Docker {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("in daemon.json: \"registry-mirrors\": [\"{}\"]", url.trim_end_matches("/v2"))
-    }
-
-    fn client_login(&self, url: &str) -> String {
+    fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {
         let host = url.split('/').nth(2).unwrap_or(url);
-        format!(
+        let address =
+            format!("in daemon.json: \"registry-mirrors\": [\"{}\"]", url.trim_end_matches("/v2"));
+        let login = format!(
             "echo \"$TOKEN\" | docker login {host} -u team --password-stdin  # then pull {host}/IMAGE, because registry-mirrors sends no token"
-        )
+        );
+        ClientSetup::manual(address, login)
     }
 
     fn base(&self, origin_path: &str) -> String {

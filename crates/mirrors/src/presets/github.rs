@@ -1,4 +1,5 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
+use crate::client_setup::{ClientSetup, ClientToken};
 use crate::hub_path::is_valid_name;
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, UpstreamService, percent_decode};
 use crate::read_only::ReadOnlyPost;
@@ -24,8 +25,10 @@ impl Preset for GitHub {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("{url}/ in place of https://github.com/ in the URLs of releases")
+    fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {
+        let instruction =
+            |url: &str| format!("{url}/ in place of https://github.com/ in the URLs of releases");
+        ClientSetup::manual(instruction(url), instruction(&ClientToken::Placeholder.in_url(url)))
     }
 
     fn ignores_case(&self) -> bool {

@@ -1,4 +1,5 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
+use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -14,8 +15,12 @@ impl Preset for Go {
         const { &PresetInfo::registry("go", "/go/", "it is the first URL that `go env GOPROXY` prints") }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("GOPROXY={url}")
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
+        ClientSetup {
+            address: vec![ClientSetting::variable("GOPROXY", url)],
+            login: vec![ClientSetting::variable("GOPROXY", token.in_url(url))],
+            ca_variables: &["SSL_CERT_FILE"],
+        }
     }
 
     fn usual_spelling(&self, path: &str) -> Option<String> {

@@ -3,6 +3,7 @@ use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
+use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::hub::raw_to_resolve_path;
 use crate::hub_path::{
@@ -60,12 +61,17 @@ impl Preset for HuggingFace {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("HF_ENDPOINT={url}")
-    }
-
-    fn client_login(&self, _url: &str) -> String {
-        "HF_TOKEN=$TOKEN".to_owned()
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
+        ClientSetup {
+            address: vec![
+                ClientSetting::variable("HF_ENDPOINT", url),
+                // For llama.cpp.
+                ClientSetting::variable("MODEL_ENDPOINT", format!("{url}/")),
+            ],
+            login: vec![ClientSetting::variable("HF_TOKEN", token.text())],
+            // `huggingface_hub` reads the second one before its version 1.0.
+            ca_variables: &["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"],
+        }
     }
 
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> UpstreamLocation {

@@ -4,6 +4,7 @@ use http::HeaderMap;
 use ring::digest::{SHA512, digest};
 use sha1::Digest as _;
 
+use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{IndexEntry, IndexLookup, search_document};
 use crate::preset::{
@@ -35,14 +36,12 @@ impl Preset for Maven {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!(
+    fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {
+        let address = format!(
             "in the <mirrors> of settings.xml: <mirror><id>straightway</id><mirrorOf>central</mirrorOf><url>{url}/</url></mirror>"
-        )
-    }
-
-    fn client_login(&self, _url: &str) -> String {
-        "in the <servers> of settings.xml: <server><id>straightway</id><username>team</username><password>${env.TOKEN}</password></server>".to_owned()
+        );
+        let login = "in the <servers> of settings.xml: <server><id>straightway</id><username>team</username><password>${env.TOKEN}</password></server>".to_owned();
+        ClientSetup::manual(address, login)
     }
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {

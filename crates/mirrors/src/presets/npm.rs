@@ -2,6 +2,7 @@
 use http::Response;
 
 use super::npm_table::{search_package, version_entry};
+use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::is_hex;
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search, search_document};
@@ -27,13 +28,33 @@ impl Preset for Npm {
         const { &PresetInfo::registry("npm", "/npm/", "`npm config get registry` prints it") }
     }
 
-    fn client_setting(&self, url: &str) -> String {
-        format!("npm_config_registry={url}/")
-    }
-
-    fn client_login(&self, url: &str) -> String {
-        let schemeless_url = url.split_once(':').map_or(url, |(_, schemeless_url)| schemeless_url);
-        format!("in .npmrc: {schemeless_url}/:_authToken=${{TOKEN}}")
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
+        let mut address = vec![
+            ClientSetting::variable("npm_config_registry", format!("{url}/")),
+            // pnpm from version 11 on, and Yarn from version 2 on, read only their own variables.
+            ClientSetting::variable("pnpm_config_registry", format!("{url}/")),
+            ClientSetting::variable("YARN_NPM_REGISTRY_SERVER", url),
+        ];
+        if let Some(authority) = plain_http_authority(url) {
+            let host = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
+            let host = host.map_or(authority, |(host, _)| host);
+            address.push(ClientSetting::variable("YARN_UNSAFE_HTTP_WHITELIST", host));
+        }
+        let key = format!("{}/:_authToken", url.split_once(':').map_or(url, |(_, rest)| rest));
+        let pnpm_login =
+            serde_json::json!({ format!("{url}/"): { "@": { "authToken": token.text() } } });
+        let login = vec![
+            ClientSetting::NpmrcKey(key.clone()),
+            ClientSetting::variable("pnpm_config__auth", pnpm_login.to_string()),
+            ClientSetting::variable("YARN_NPM_AUTH_TOKEN", token.text()),
+            ClientSetting::variable("YARN_NPM_ALWAYS_AUTH", "true"),
+            // The variable for a login of Yarn 1 holds for all registries, so it would send the token to the public one.
+            ClientSetting::Manual(format!(
+                "for Yarn 1, in ~/.npmrc: {key}=TOKEN and always-auth=true"
+            )),
+        ];
+        // A `cafile` in any `.npmrc` would override the first one.
+        ClientSetup { address, login, ca_variables: &["NODE_EXTRA_CA_CERTS", "npm_config_cafile"] }
     }
 
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> UpstreamLocation {

@@ -1,5 +1,6 @@
 //! Python package indexes (PEP 503 and 691).
 use super::pypi_table::{METADATA_SUFFIX, search_page};
+use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search};
@@ -41,15 +42,22 @@ impl Preset for PyPi {
         }
     }
 
-    fn client_setting(&self, url: &str) -> String {
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
         // pip ignores a remote index over plain HTTP unless its host is in `PIP_TRUSTED_HOST`.
-        let http_host = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
-        let http_host = http_host.and_then(|authority| authority.rsplit('@').next());
-        let remote_host =
-            http_host.filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
-        let trust_setting =
-            remote_host.map(|host| format!(" PIP_TRUSTED_HOST={host}")).unwrap_or_default();
-        format!("PIP_INDEX_URL={url}/simple/ UV_DEFAULT_INDEX={url}/simple/{trust_setting}")
+        let remote_host = plain_http_authority(url)
+            .filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
+        let indexes = |url: &str| {
+            let indexes =
+                ["PIP_INDEX_URL", "UV_DEFAULT_INDEX"].map(|name| (name, format!("{url}/simple/")));
+            let trust = remote_host.map(|host| ("PIP_TRUSTED_HOST", host.to_owned()));
+            ClientSetting::Variables(indexes.into_iter().chain(trust).collect())
+        };
+        ClientSetup {
+            address: vec![indexes(url)],
+            login: vec![indexes(&token.in_url(url))],
+            // For pip, Poetry and uv.
+            ca_variables: &["PIP_CERT", "REQUESTS_CA_BUNDLE", "SSL_CERT_FILE"],
+        }
     }
 
     fn base(&self, origin_path: &str) -> String {

@@ -20,7 +20,7 @@ Examples:
 
 /// The command groups in the top-level help, in display order, as `(heading, space-separated commands)`.
 const COMMAND_GROUPS: &[(&str, &str)] = &[
-    ("Mirror models, images and packages", "serve warm ls stat tag"),
+    ("Mirror models, images and packages", "serve warm ls stat tag env"),
     ("Back up, or supply an air-gapped site", "export import verify"),
     ("Clean up", "du prune rm purge"),
     ("See what happens", "history watch top explain"),

@@ -53,7 +53,7 @@ pub(super) async fn admin_read_client(
 }
 
 /// Creates a client for `url`. If `token` is `None` and `url` points to the node in the local configuration file, uses that file's token.
-fn build_client(
+pub(super) fn build_client(
     global: &GlobalOptions,
     url: &str,
     mut token: Option<Secret>,

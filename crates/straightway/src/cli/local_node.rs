@@ -34,6 +34,8 @@ pub(super) struct LocalNode {
     pub(super) certificate: Option<PathBuf>,
     /// The path of the most privileged token file in the settings.
     pub(super) token_file: Option<PathBuf>,
+    /// The path of the first file in the settings whose token may only read.
+    pub(super) read_token_file: Option<PathBuf>,
 }
 
 impl LocalNode {
@@ -96,11 +98,11 @@ impl LocalNode {
             ));
         }
         let token_file_for = |access: &str| outline.token_files(access).into_iter().next();
+        let read_token_file = file_of("read_token_file").or_else(|| token_file_for("read"));
         let token_file = file_of("token_file")
             .or_else(|| token_file_for("admin"))
             .or_else(|| token_file_for("write"))
-            .or_else(|| file_of("read_token_file"))
-            .or_else(|| token_file_for("read"));
+            .or_else(|| read_token_file.clone());
         let cache =
             setting("cache").as_deref().and_then(outline::first_disk).unwrap_or(defaults.cache);
         let remark = if outline.is_malformed() {
@@ -118,6 +120,7 @@ impl LocalNode {
             has_admin: explicit_admin.is_some(),
             certificate: certificate.filter(|file| check_small_regular_file(file).is_ok()),
             token_file: token_file.map(locate),
+            read_token_file: read_token_file.map(locate),
         })
     }
 
@@ -185,9 +188,14 @@ impl LocalNode {
         )
     }
 
-    /// Reads the token in `file`. Unless the user chose the configuration file explicitly, the token file must be inside the
-    /// configuration's folder or end in `.token`. This prevents an untrusted configuration from having an arbitrary file sent as a token.
+    /// Reads the token in `file`, which the settings name.
     pub(super) fn load_token(&self, file: &Path) -> Result<Secret, String> {
+        read_token(&self.trusted_token_path(file)?).map_err(|error| error.to_string())
+    }
+
+    /// Returns the canonical path of a token file. Unless the user chose the configuration file explicitly, the token file must be inside
+    /// the configuration's folder or end in `.token`. This prevents an untrusted configuration from having any file sent as a token.
+    pub(super) fn trusted_token_path(&self, file: &Path) -> Result<PathBuf, String> {
         check_small_regular_file(file)?;
         let canonical_path =
             file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
@@ -200,7 +208,7 @@ impl LocalNode {
                 "{name} is outside this folder; name the settings in {CONFIG_VARIABLE}"
             ));
         }
-        read_token(&canonical_path).map_err(|error| error.to_string())
+        Ok(canonical_path)
     }
 }
 

@@ -7,6 +7,7 @@ mod check;
 mod cluster;
 mod confirm;
 mod du;
+mod env;
 mod explain;
 mod export;
 mod export_body;
@@ -83,6 +84,8 @@ enum CliCommand {
     Serve(Box<serve::ServeArgs>),
     /// Check a configuration file and show each error with its line
     Check(check::CheckArgs),
+    /// Print the settings of pip, uv, npm, hf and other clients for a shell
+    Env(env::EnvArgs),
     /// Store a file under a key, or several files below a prefix
     Put(put::PutArgs),
     /// Store the files of a directory that the node does not have yet
@@ -175,6 +178,7 @@ pub fn main() -> ExitCode {
     let outcome = match command {
         CliCommand::Serve(serve) => serve.run(&global, &matches, &warnings),
         CliCommand::Check(check) => check.run(&global),
+        CliCommand::Env(env) => run_client_command(env.run(&global)),
         CliCommand::Put(put) => run_client_command(put.run(&global)),
         CliCommand::Sync(sync) => run_client_command(sync.run(&global)),
         CliCommand::Get(get) => run_client_command(get.run(&global)),

@@ -34,7 +34,7 @@ impl CommandRisk {
         let (name, arguments) = matches.subcommand()?;
         Some(match name {
             "serve" | "check" | "fsck" | "probe" | "completions" | "man" => return None,
-            "get" | "ls" | "du" | "stat" | "explain" | "watch" | "top" | "history" => {
+            "get" | "ls" | "du" | "stat" | "explain" | "watch" | "top" | "history" | "env" => {
                 Self::Harmless
             }
             "cluster" if arguments.subcommand_name() == Some("status") => Self::Harmless,

@@ -30,6 +30,8 @@ pub(crate) const COMMAND_UPLOADED: &str = "own";
 /// The [`COMMAND_HEADER`] value for a dry run of a deletion, sent as an `OPTIONS` request. A 200 response lists the eviction-protected
 /// models, images and packages that the deletion would remove. Any other status means that there are none.
 pub(crate) const COMMAND_PREVIEW: &str = "preview";
+/// The [`COMMAND_HEADER`] value of an `OPTIONS` request for the list of the mirrors that the client may read.
+pub(crate) const COMMAND_MIRRORS: &str = "mirrors";
 /// The `OPTIONS` response header that tells the CLI whether a `PUT` to the path would be stored ([`TO_CACHE`]) or forwarded
 /// ([`TO_ORIGIN`]).
 ///

@@ -89,6 +89,9 @@ async fn respond(
     let had_prefix = public::strip_prefix(exchange.node(), parts);
     let refusal = admission::check_request(exchange, parts);
     public::attach_url(exchange, parts, had_prefix);
+    if parts.method == Method::OPTIONS && welcome::asks_for_mirrors(parts) {
+        return welcome::mirrors_response(exchange, parts, refusal);
+    }
     let refusal = match (refusal, exchange.node().proxy()) {
         (Some(problem), _) => Some(problem),
         (None, None) => check_host(exchange, parts),
@@ -146,7 +149,7 @@ async fn respond(
         (None, &Method::GET | &Method::HEAD) => {
             let answer = get::handle(exchange, parts).await;
             get::count_url(exchange, &parts.uri, &answer);
-            answer.map_err(|problem| welcome::with_hub_hint(exchange, parts, problem))
+            answer.map_err(|problem| welcome::with_mirror_hint(exchange, parts, problem))
         }
         _ => handle_other_methods(exchange, take_head(parts), take(body)).await,
     }

@@ -16,6 +16,7 @@ mod configuration;
 mod connections;
 mod documents;
 mod du;
+mod env;
 mod examples;
 mod explain;
 mod feed_many;

@@ -2,7 +2,7 @@
 use super::site::Site;
 use crate::clients::are_there;
 
-const CHANNEL: &str = r#"
+pub(super) const CHANNEL: &str = r#"
 mkdir -p info acme/noarch acme/linux-64
 cp "$PAYLOAD" .
 about='"name": "demo", "version": "1.0", "build": "0", "build_number": 0, "depends": [], "noarch": "generic", "subdir": "noarch"'
@@ -16,9 +16,8 @@ printf '{"packages": {"%s": {%s, "size": %s, "sha256": "%.64s"}}}' $package "$ab
 echo '{"packages": {}}' > ../linux-64/repodata.json
 "#;
 
-/// Unlike conda, it does not read `CONDA_CHANNEL_ALIAS`.
-const MICROMAMBA: &str = "
-export MAMBA_CHANNEL_ALIAS=http://$NODE/conda MAMBA_ROOT_PREFIX=$HOME/mamba
+pub(super) const MICROMAMBA: &str = "
+export MAMBA_ROOT_PREFIX=$HOME/mamba
 micromamba create --no-rc -y -p ./made --platform linux-64 --override-channels -c acme demo
 cp made/payload.bin got
 ";
@@ -32,5 +31,7 @@ fn micromamba_installs_a_package() {
     let site = Site::new();
     let server = site.static_server();
     site.fill(&server, CHANNEL);
-    site.mirror("conda", "", vec![server]).serves(MICROMAMBA);
+    // Unlike conda, it does not read `CONDA_CHANNEL_ALIAS`.
+    let client = ["export MAMBA_CHANNEL_ALIAS=http://$NODE/conda", MICROMAMBA].concat();
+    site.mirror("conda", "", vec![server]).serves(&client);
 }

@@ -3,7 +3,7 @@ use super::site::Site;
 use crate::clients::are_there;
 
 /// go refuses an archive that has entries for folders outside the module.
-const MODULE: &str = r#"
+pub(super) const MODULE: &str = r#"
 mkdir -p demo.example/demo/@v
 cd demo.example/demo/@v
 echo v1.0.0 > list
@@ -18,8 +18,8 @@ END
 "#;
 
 /// Without `-modcacherw`, only root could remove the home.
-const GO: &str = "
-export GOPROXY=http://$NODE/go GOSUMDB=off GOTOOLCHAIN=local GOENV=off GOFLAGS=-modcacherw GOPATH=$HOME/go
+pub(super) const GO: &str = "
+export GOSUMDB=off GOTOOLCHAIN=local GOENV=off GOFLAGS=-modcacherw GOPATH=$HOME/go
 echo 'module user' > go.mod
 go get demo.example/demo@latest
 cp go/pkg/mod/demo.example/demo@v1.0.0/payload.bin got
@@ -34,5 +34,5 @@ fn go_gets_a_module() {
     let site = Site::new();
     let server = site.static_server();
     site.fill(&server, MODULE);
-    site.mirror("go", "", vec![server]).serves(GO);
+    site.mirror("go", "", vec![server]).serves(&["export GOPROXY=http://$NODE/go", GO].concat());
 }

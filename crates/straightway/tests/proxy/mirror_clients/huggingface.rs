@@ -8,14 +8,14 @@ export HF_ENDPOINT=http://$NODE/huggingface MODEL_ENDPOINT=http://$NODE/huggingf
 export HF_HUB_DISABLE_TELEMETRY=1 HF_HUB_DISABLE_UPDATE_CHECK=1 HF_UPDATE_DOWNLOAD_COUNTS=0
 ";
 
-const MODEL: &str = r#"
+pub(super) const MODEL: &str = r#"
 cp "$PAYLOAD" model.safetensors
 echo '{"model_type": "gpt2"}' > config.json
 echo '{"tokenizer_class": "PreTrainedTokenizerFast"}' > tokenizer_config.json
 echo '{"version": "1.0", "added_tokens": [], "model": {"type": "WordLevel", "vocab": {"a": 0}, "unk_token": "a"}}' > tokenizer.json
 "#;
 
-const HF: &str = "
+pub(super) const HF: &str = "
 hf download acme/demo --local-dir model
 grep -q gpt2 model/config.json
 cp model/model.safetensors got

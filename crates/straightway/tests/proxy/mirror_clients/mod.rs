@@ -7,6 +7,7 @@ mod apt;
 mod conda;
 mod crates;
 mod docker;
+mod env;
 mod go;
 mod hub;
 mod huggingface;

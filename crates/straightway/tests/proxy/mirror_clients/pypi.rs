@@ -4,7 +4,7 @@ use super::site::{Mirror, Site};
 use crate::clients::are_there;
 use crate::origins::Reply;
 
-const WHEEL: &str = r#"
+pub(super) const WHEEL: &str = r#"
 mkdir demo demo-1.0.dist-info
 cp "$PAYLOAD" demo
 printf 'Metadata-Version: 2.1\nName: demo\nVersion: 1.0\n' > demo-1.0.dist-info/METADATA

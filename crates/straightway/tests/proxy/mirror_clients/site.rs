@@ -76,15 +76,30 @@ impl Site {
 
     /// Starts a mirror whose origin is `path` on the first server. It may ask the others too.
     pub(super) fn mirror(&self, kind: &str, path: &str, servers: Vec<Server>) -> Mirror<'_> {
-        let origin = servers[0].url() + path;
-        let others: Vec<_> =
-            servers[1..].iter().map(|server| server.address().to_string()).collect();
-        // Without a lifetime, each later client makes the node ask the server, or fail to.
-        let route = format!(
-            "[[route]]\nmirror = '{kind}'\norigin = '{origin}'\nallow_hosts = {others:?}\nttl = '0s'\nnot_found_ttl = '0s'"
-        );
+        let route = route_table(kind, path, &servers);
         let can_travel = matches!(kind, "docker" | "huggingface" | "npm" | "pypi");
         Mirror { exported: can_travel.then(|| format!("{kind}:")), ..self.route(&route, servers) }
+    }
+
+    /// As [`Self::mirror`], with TLS and a token. Machines find `cert.pem` and `team.token` above their homes.
+    pub(super) fn private_mirror(
+        &self,
+        kind: &str,
+        path: &str,
+        servers: Vec<Server>,
+    ) -> Mirror<'_> {
+        let mut settings = "private = '/'\n".to_owned();
+        for (setting, name, content) in [
+            ("tls_cert", "cert.pem", include_str!("../../fixtures/tls-cert.pem")),
+            ("tls_key", "key.pem", include_str!("../../fixtures/tls-key.pem")),
+            ("token_file", "admin.token", "adm1n"),
+            ("read_token_file", "team.token", "s3cret+/="),
+        ] {
+            let file = self.dir.path().join(name);
+            fs::write(&file, content).unwrap();
+            settings.extend([setting, " = '", file.to_str().unwrap(), "'\n"]);
+        }
+        self.route(&(settings + &route_table(kind, path, &servers)), servers)
     }
 
     /// Starts a node with one `[[route]]` table.
@@ -191,7 +206,8 @@ impl Mirror<'_> {
         Ok(fs::read(home.join("got")).unwrap())
     }
 
-    fn check(&self, machine: &str, client: &str) {
+    /// Runs a client on a new machine, and checks its bytes.
+    pub(super) fn check(&self, machine: &str, client: &str) {
         let got =
             self.fetch(machine, client).unwrap_or_else(|message| panic!("{machine}: {message}"));
         assert!(got == self.site.payload, "{machine} got other bytes");
@@ -222,4 +238,13 @@ impl Mirror<'_> {
         let done = self.site.run(command.args(words).current_dir(&self.site.dir));
         done.unwrap_or_else(|message| panic!("{words:?}: {message}"));
     }
+}
+
+fn route_table(kind: &str, path: &str, servers: &[Server]) -> String {
+    let origin = servers[0].url() + path;
+    let others: Vec<_> = servers[1..].iter().map(|server| server.address().to_string()).collect();
+    // Without a lifetime, each later client makes the node ask the server, or fail to.
+    format!(
+        "[[route]]\nmirror = '{kind}'\norigin = '{origin}'\nallow_hosts = {others:?}\nttl = '0s'\nnot_found_ttl = '0s'"
+    )
 }
