@@ -141,17 +141,16 @@ fn warn_of_unused_settings(settings: &Settings) {
     }
 }
 
-/// Warns about `--mirror` routes that conflict with an earlier route. The first `file_route_count` entries of `routes` come from the
-/// configuration file, and the `--mirror` routes follow.
+/// Warns about `--mirror` routes that conflict with an earlier route or have several URLs. The first `file_route_count` entries of
+/// `routes` come from the configuration file, and the `--mirror` routes follow.
 fn warn_of_mirrors(routes: &[RouteSettings], file_route_count: usize) {
     let route_refs: Vec<&RouteSettings> = routes.iter().collect();
     for (index, route) in routes.iter().enumerate().skip(file_route_count) {
-        if let Some(mirror) = &route.mirror
-            && let Some(warning) =
-                file::route_conflict_warning(&route_refs[..=index], |earlier_index| {
-                    describe_route(&routes[earlier_index], earlier_index < file_route_count)
-                })
-        {
+        let Some(mirror) = &route.mirror else { continue };
+        let conflict = file::route_conflict_warning(&route_refs[..=index], |earlier_index| {
+            describe_route(&routes[earlier_index], earlier_index < file_route_count)
+        });
+        for warning in conflict.into_iter().chain(file::failover_warning(route)) {
             tracing::warn!("--mirror {}: {warning}", mirror.preset.about().name);
         }
     }

@@ -245,6 +245,9 @@ impl ConfigFile {
             let key = if route.mirror.is_some() { "mirror" } else { "origin" };
             let Some(span) = table.get(key).map(Spanned::span) else { continue };
             route.origins.iter().for_each(|origin| warn_of_missing_folder(origin, &span, findings));
+            if let Some(warning) = failover_warning(route) {
+                findings.add_warning(&span, warning);
+            }
             ordered_routes.push((span, route));
         }
         warn_of_route_conflicts(&ordered_routes, findings);
@@ -404,6 +407,15 @@ fn warn_of_open_credentials(
         findings.add_warning(span, format!("every client can read what {credential_name} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
         findings.attribute_to_setting(span, "private");
     }
+}
+
+/// Returns a warning if the setting `mirror` has given this route several URLs, which is easily meant as several services.
+pub(crate) fn failover_warning(route: &RouteSettings) -> Option<String> {
+    let kind = route.mirror.as_ref().filter(|_| route.origins.len() > 1)?.preset.about().name;
+    Some(format!(
+        "the URLs of {kind} are for failover, so a later one is asked only while the earlier ones are down; give another service a \
+         [[route]] with its own path, or list copies of one service in the origin of a [[route]]"
+    ))
 }
 
 /// Warns about routes that an earlier route shadows, or that share cached responses with an earlier route.

@@ -77,6 +77,26 @@ fn the_same_kind_twice_fails_over() {
 }
 
 #[test]
+fn the_same_kind_twice_is_warned_of_unless_a_route_lists_the_urls() {
+    let origin = Origin::start();
+    let url = origin.url();
+    let [main, security] = ["debian", "security"].map(|path| format!("apt={url}/{path}"));
+    let by_flags = Setup::start("", &["--mirror", &main, "--mirror", &security]);
+    assert_eq!(by_flags.log().matches("for failover").count(), 1, "{}", by_flags.log());
+    for (text, count) in [
+        (format!("mirror = ['{main}', '{security}']"), 1),
+        (format!("[[route]]\nmirror = 'apt'\norigin = ['{url}/a', '{url}/b']"), 0),
+    ] {
+        let setup = Setup::start(&text, &[]);
+        let mut check = Command::new(env!("CARGO_BIN_EXE_straightway"));
+        let checked = check.arg("check").arg(setup.dir.path().join("node.toml")).output().unwrap();
+        for said in [setup.log(), String::from_utf8(checked.stdout).unwrap()] {
+            assert_eq!(said.matches("for failover").count(), count, "{said}");
+        }
+    }
+}
+
+#[test]
 fn the_start_prints_the_line_of_each_client_and_warns_of_a_small_cache() {
     let origin = Origin::start();
     let url = origin.url();
