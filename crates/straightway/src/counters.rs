@@ -127,6 +127,11 @@ impl ThreadCounters {
         self.served.count_sent(outcome, bytes);
     }
 
+    /// Counts a response of `bytes` that the command `warm` got from the cache.
+    pub(crate) fn count_warm_hit(&self, bytes: u64) {
+        self.served.count_warm_hit(bytes);
+    }
+
     /// Adds this thread's counters for proxied requests to `total`.
     pub(crate) fn add_served_to(&self, total: &mut ServedStats) {
         self.served.add_to(total);

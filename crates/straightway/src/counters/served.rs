@@ -20,6 +20,8 @@ const ROUTE_SLOTS: usize = MAX_ROUTES as usize + 1;
 pub(crate) struct ServedCounters {
     statuses: [[AtomicU64; ORIGIN_STATUSES.len()]; METHODS.len()],
     routes: [RouteCounts<AtomicU64>; ROUTE_SLOTS],
+    warm_hits: AtomicU64,
+    warm_hit_bytes: AtomicU64,
 }
 
 /// The request and byte counters of one route, or their sums over several routes.
@@ -39,6 +41,9 @@ pub(crate) struct ServedStats {
     /// The totals over all routes, including routes that a reload has removed.
     pub(crate) total: RouteCounts,
     routes: Vec<RouteCounts>,
+    /// The responses that the command `warm` got from the cache, and their bytes. The totals include them.
+    pub(crate) warm_hits: u64,
+    pub(crate) warm_hit_bytes: u64,
     /// Requests by method ([`METHODS`]) and status ([`ORIGIN_STATUSES`]).
     pub(crate) statuses: [[u64; ORIGIN_STATUSES.len()]; METHODS.len()],
     /// The statistics of each origin that has received requests, sorted by address.
@@ -47,7 +52,12 @@ pub(crate) struct ServedStats {
 
 impl Default for ServedCounters {
     fn default() -> Self {
-        Self { statuses: zeros(), routes: zeros() }
+        Self {
+            statuses: zeros(),
+            routes: zeros(),
+            warm_hits: AtomicU64::new(0),
+            warm_hit_bytes: AtomicU64::new(0),
+        }
     }
 }
 
@@ -86,7 +96,14 @@ impl ServedCounters {
         bump(&self.routes[slot_of(route)].sent_bytes[result as usize], bytes);
     }
 
+    pub(crate) fn count_warm_hit(&self, bytes: u64) {
+        bump(&self.warm_hits, 1);
+        bump(&self.warm_hit_bytes, bytes);
+    }
+
     pub(crate) fn add_to(&self, stats: &mut ServedStats) {
+        stats.warm_hits += self.warm_hits.load(Ordering::Relaxed);
+        stats.warm_hit_bytes += self.warm_hit_bytes.load(Ordering::Relaxed);
         stats.routes.resize_with(ROUTE_SLOTS, RouteCounts::default);
         for (sums, counters) in stats.routes.iter_mut().zip(&self.routes) {
             counters.add_to(sums);

@@ -33,6 +33,7 @@ use super::parking::{MAX_BUSY_GAP, ParkingState};
 use super::presence::SilenceTimer;
 use crate::access_log::RequestRecord;
 use crate::counters::{ThreadCounters, bump};
+use crate::public_address::is_warm_command;
 use crate::served::RouteOutcomeCell;
 use crate::state::NodeState;
 use crate::top::SampledTransfer;
@@ -133,6 +134,8 @@ pub(crate) struct Exchange {
     /// Whether `record` is set, so that most requests need not take its lock.
     has_record: AtomicBool,
     route_outcome: RouteOutcomeCell,
+    /// Whether the request comes from the command `warm`.
+    is_warming: AtomicBool,
     /// The current body's progress, if the request was sampled for the hottest-URL statistics.
     transfer: Mutex<Option<SampledTransfer>>,
     /// Whether `transfer` is set, so that most requests need not take its lock.
@@ -186,6 +189,7 @@ impl Exchange {
             record: Mutex::new(None),
             has_record: AtomicBool::new(false),
             route_outcome: RouteOutcomeCell::default(),
+            is_warming: AtomicBool::new(false),
             transfer: Mutex::new(None),
             has_transfer: AtomicBool::new(false),
             interim_queue: InterimResponses::default(),
@@ -273,7 +277,13 @@ impl Exchange {
     pub(crate) fn start_request(&self) {
         self.set_phase(ExchangePhase::Handling);
         self.should_linger.store(false, Ordering::Relaxed);
+        self.is_warming.store(false, Ordering::Relaxed);
         self.started_ns.store(self.node.now_ns().max(1), Ordering::Relaxed);
+    }
+
+    /// Notes whether the request comes from `warm`, whose hits save no client a download.
+    pub(crate) fn note_sender(&self, headers: &http::HeaderMap) {
+        self.is_warming.store(is_warm_command(headers), Ordering::Relaxed);
     }
 
     /// Whether any request has begun on the connection.
@@ -454,6 +464,9 @@ impl Exchange {
         if let Some(outcome) = self.route_outcome.outcome() {
             self.route_outcome.clear();
             self.counters().count_served_bytes(outcome, sent_bytes);
+            if self.is_warming.load(Ordering::Relaxed) && outcome.served.is_from_cache() {
+                self.counters().count_warm_hit(sent_bytes);
+            }
         }
         let Some(read_path) = self.read_path() else { return };
         self.read_path.store(NO_READ_PATH, Ordering::Relaxed);

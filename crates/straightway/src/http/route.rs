@@ -114,6 +114,7 @@ async fn respond(
             match proxied::find_route(exchange.node(), proxy, parts) {
                 Ok(Some(route)) => {
                     admission::identify_member(exchange, parts);
+                    exchange.note_sender(&parts.headers);
                     if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
                         Box::pin(peek_body(exchange, body)).await?;
                     }

@@ -37,6 +37,24 @@ fn sum(counts: &Value) -> u64 {
 }
 
 #[test]
+fn the_hits_of_warm_are_counted_apart_from_those_of_clients() {
+    let origin = start_origin();
+    let setup = Setup::start(&route("/a/", &origin), &[]);
+    let mut client = setup.node.client();
+    let mut ask = |target, fields| client.request("GET", target, fields, None).unwrap();
+    wait_until("a hit", || is_hit(&ask("/a/x", &[])));
+    for target in ["/a/x", "/a/x", "/a/fleeting"] {
+        ask(target, &[("straightway-warm", "?1")]);
+    }
+    ask("/a/x", &[]);
+    let total = Client::connect(setup.node.admin).unwrap().get("/api/history").unwrap().json();
+    let total = &total["total"];
+    assert_eq!(total["warm_hits"], 2, "{total}");
+    let bytes = |name: &str| total[name].as_u64().unwrap();
+    assert!((1..bytes("route_cached_bytes")).contains(&bytes("warm_hit_bytes")), "{total}");
+}
+
+#[test]
 fn routes_are_counted_and_logged_by_name_across_reloads() {
     let origin = start_origin();
     let a = route("/a/", &origin);

@@ -301,7 +301,9 @@ impl RequestKind {
             let value_is =
                 |option: &str| headers[name].as_bytes().eq_ignore_ascii_case(option.as_bytes());
             match name.as_str() {
-                "straightway-member" | "transfer-encoding" | "upgrade" => return None,
+                "straightway-member" | "straightway-warm" | "transfer-encoding" | "upgrade" => {
+                    return None;
+                }
                 // `Connection` can mark any other header as hop-by-hop, and that header would then have to be ignored.
                 "connection" if !value_is("keep-alive") && !value_is("close") => return None,
                 "cache-control" => kind = Self::WithDirectives,

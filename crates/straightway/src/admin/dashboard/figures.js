@@ -14,8 +14,9 @@ export function showTiles({ now, total }, routed, period) {
   const asked = routed ? sum(total, RESULTS) : total.hits + total.misses;
   show("hit_ratio", ratio, percent);
   say($("hit_ratio-more"), `${asked ? `of ${count(asked, routed ? "request" : "lookup")}` : "no requests"} in ${period}`);
-  show("spared", Math.max(0, total.route_bytes - total.origin_bytes), bytes);
-  const sparedRequests = asked - total.origin_requests;
+  // The hits of `warm` save no client a download. Its misses cancel out against the bytes from origins.
+  show("spared", Math.max(0, total.route_bytes - total.warm_hit_bytes - total.origin_bytes), bytes);
+  const sparedRequests = asked - total.warm_hits - total.origin_requests;
   say($("spared-more"), `${sparedRequests > 0 ? `${count(sparedRequests, "request")} ` : ""}in ${period}`);
   show("requests", perSecond("requests"), rate);
   const errors = share(now.server_errors, now.requests);

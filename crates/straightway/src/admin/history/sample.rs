@@ -9,7 +9,7 @@ use crate::served::ProxyCacheOutcome;
 type Column = (&'static str, fn(&StatsSnapshot) -> u64);
 
 /// The counters whose history is recorded. In a sample, they are followed by one request counter per cache result ([`ProxyCacheOutcome`]).
-const COLUMNS: [Column; 14] = [
+const COLUMNS: [Column; 16] = [
     ("requests", |now| now.http.requests_total()),
     ("server_errors", server_errors),
     ("sent_bytes", |now| now.http.sent_bytes),
@@ -21,6 +21,8 @@ const COLUMNS: [Column; 14] = [
     ("bytes_copied", |now| now.zero_copy.bytes_copied),
     ("route_bytes", |now| now.routes.total().sent_bytes.iter().sum()),
     ("route_cached_bytes", cached_bytes),
+    ("warm_hits", |now| now.routes.served.warm_hits),
+    ("warm_hit_bytes", |now| now.routes.served.warm_hit_bytes),
     ("origin_bytes", |now| sum_over_origins(now, |origin| origin.received_bytes)),
     ("origin_requests", |now| sum_over_origins(now, |origin| origin.requests)),
     ("origin_errors", |now| sum_over_origins(now, |origin| origin.faults.iter().sum())),

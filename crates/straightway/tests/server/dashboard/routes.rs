@@ -63,6 +63,12 @@ async fn an_operator_sees_what_the_origins_are_spared_and_which_one_fails() {
     assert_eq!(cells[4..7], [format!("http://{origin}").as_str(), "2", "50 %"]);
     browser.see("#reasons td", "not-yet-stored first request").await;
 
+    assert_eq!(node.get("a", "straightway-warm: ?1\r\n").await.status, 200);
+    node.settled().await;
+    browser.press("refresh").await;
+    browser.see("#hit_ratio-more", "of 6 requests").await;
+    browser.see("#spared-more", "3 requests").await;
+
     // The route with the dead origin has the fewest requests, and is first nevertheless.
     assert_eq!(node.get("dead/x", "").await.status, 502);
     browser.see("#state[data-state=failing]", "Failing").await;
