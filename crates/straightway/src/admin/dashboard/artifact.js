@@ -95,7 +95,8 @@ function showVersions(versions, chosen) {
 function showDetails(artifact, { holds, mirror, card, card_needs_token: needsToken }) {
   showHolds(holds);
   const command = mirror && pullCommand(artifact, mirror);
-  const login = mirror?.login ? [element("p", "note", "This mirror needs a token:"), ...copyable(mirror.login, "login")] : [];
+  const hint = (text) => element("p", "note", `This mirror needs a token${text}`);
+  const login = !mirror?.login ? [] : command?.startsWith(mirror.login) ? [hint(" in TOKEN.")] : [hint(":"), ...copyable(mirror.login, "login")];
   const line = command && element("code", "command", ...breakable(command));
   update($("artifact-pull"), command ? [element("div", "copyable", line, button("Copy", "", () => copy(line, command)), ...login)] : []);
   const stated = (value) => value ?? element("span", "note", "not in the stored files");

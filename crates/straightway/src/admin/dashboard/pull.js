@@ -29,14 +29,17 @@ function image({ artifact, repository, version, host, isPlain }) {
   return shell`ollama pull ${isPlain ? ["--insecure"] : []} ${`${host}/${folder}/${name}:${version}`}`;
 }
 
-function wheel({ repository, version, url, host, isPlain }) {
+// The login of pip, conda and Go is a list of variables that hold the mirror's URL. A URL in the command would override it.
+function wheel({ repository, version, url, host, isPlain, login }) {
+  if (login) return `${login} ${shell`pip install ${`${repository}==${version}`}`}`;
   const trust = isPlain && !/^(127\.|\[::1\])/.test(host) ? ["--trusted-host", host] : [];
   return shell`pip install --index-url ${`${url}/simple/`} ${trust} ${`${repository}==${version}`}`;
 }
 
-function conda({ repository, version, url }) {
+function conda({ repository, version, url, login }) {
   const channel = repository.split("/");
   const name = channel.pop();
+  if (login && channel.length) return `${login} ${shell`conda install --override-channels -c ${channel.join("/")} ${`${name}==${version}`}`}`;
   return shell`conda install --override-channels -c ${[url, ...channel].join("/")} ${`${name}==${version}`}`;
 }
 
@@ -53,16 +56,16 @@ const COMMANDS = {
   pypi: wheel,
   conda,
   npm: ({ repository, version, url }) => shell`npm install --registry ${`${url}/`} ${`${repository}@${version}`}`,
-  go: ({ repository, version, url }) => shell`GOPROXY=${url} go mod download ${`${repository}@${version}`}`,
+  go: ({ repository, version, url, login }) => `${login ?? shell`GOPROXY=${url}`} ${shell`go mod download ${`${repository}@${version}`}`}`,
 };
 
 // In fish, a backslash escapes a quote even between quotes.
 const isAmbiguous = (command) => /[\n\\]/.test(command.replaceAll("'\\''", ""));
 
 // `artifact` has its files. Null: it has no version, or a name that a program or a terminal would misread.
-export function pullCommand(artifact, { url, path }) {
+export function pullCommand(artifact, { url, path, login }) {
   const { kind, repository, version } = partsOf(nameOf(artifact));
   if (!version || /(^|\/)-/.test(repository)) return null;
-  const command = (COMMANDS[kind] ?? download)({ artifact, repository, version, url, path, host: url.split("/")[2], isPlain: url.startsWith("http:") });
+  const command = (COMMANDS[kind] ?? download)({ artifact, repository, version, url, path, login, host: url.split("/")[2], isPlain: url.startsWith("http:") });
   return command && command === harmless(command) && !isAmbiguous(command) ? command : null;
 }

@@ -266,4 +266,16 @@ async fn check_pull_commands(browser: &Browser) {
         );
         assert_eq!(browser.run(&script).await, expected);
     }
+    // An address in the command would override the one with the token.
+    for (name, expected) in [
+        ("pypi:a@1", "LOGIN pip install a==1"),
+        ("go:g.example/a@v1", "LOGIN go mod download g.example/a@v1"),
+        ("conda:c/a@1", "LOGIN conda install --override-channels -c c a==1"),
+    ] {
+        let row = json!({ "name": name, "versioned_name": name, "revision": "1", "pointers": [] });
+        let script = format!(
+            "return import(location.origin + '/pull.js').then((pull) => pull.pullCommand({row}, {{ url: 'http://n/m', login: 'LOGIN' }}))"
+        );
+        assert_eq!(browser.run(&script).await, expected);
+    }
 }
