@@ -156,6 +156,9 @@ pub struct HoldSummary {
     pub kind: &'static str,
     /// The artifact name, lock file digest or bundle digest for which the version is kept. `None` if `kind` is `exact` or `unknown`.
     pub owner: Option<String>,
+    /// For a lock file or a bundle, how many versions it keeps. The ledger knows these owners only by a digest, which tells users little.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub versions: Option<usize>,
     /// When this owner stops keeping the version, in milliseconds since the Unix epoch. `None` means never.
     pub until_ms: Option<u64>,
 }

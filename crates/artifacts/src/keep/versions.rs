@@ -86,7 +86,8 @@ impl KeptVersions {
     pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
         let ledger = self.ledger.read();
         let items = self.items_for(&ledger, artifact);
-        let mut holds: Vec<_> = items.into_iter().flat_map(Item::holds).map(hold_summary).collect();
+        let holds = items.into_iter().flat_map(Item::holds);
+        let mut holds: Vec<_> = holds.map(|hold| hold_summary(&ledger, hold)).collect();
         holds.sort_unstable();
         holds.dedup();
         holds

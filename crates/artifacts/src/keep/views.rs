@@ -88,7 +88,7 @@ pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
     }
 }
 
-pub(super) fn hold_summary(hold: &Hold) -> HoldSummary {
+pub(super) fn hold_summary(ledger: &Ledger, hold: &Hold) -> HoldSummary {
     let (kind, owner) = match &hold.owner {
         HoldOwner::Exact => ("exact", None),
         HoldOwner::Name(name) => ("name", Some(name)),
@@ -97,7 +97,10 @@ pub(super) fn hold_summary(hold: &Hold) -> HoldSummary {
         HoldOwner::Unknown => ("unknown", None),
     };
     let until_ms = (hold.end != HoldEnd::Never).then(|| end_ms(hold.end));
-    HoldSummary { kind, owner: owner.map(ToString::to_string), until_ms }
+    let has_same_owner = |item: &Item| item.holds().any(|other| other.owner == hold.owner);
+    let versions = matches!(hold.owner, HoldOwner::Lock(_) | HoldOwner::Bundle(_))
+        .then(|| ledger.items().filter(|(_, item)| has_same_owner(item)).count());
+    HoldSummary { kind, owner: owner.map(ToString::to_string), versions, until_ms }
 }
 
 /// Builds one summary for each keep (a named eviction exemption) among the ledger's `items`, sorted by name. Skips items that are not

@@ -89,6 +89,9 @@ fn locked_files_reach_an_offline_site_and_no_other_host_is_asked() {
     run(&setup, "warm -f uv.lock --platform linux/amd64", 0);
     assert!(run(&setup, "export -f uv.lock --platform all -o bundle.tar", 1).contains(WINDOWS));
     assert!(run(&setup, "warm -f uv.lock --platform all --keep forever", 0).contains("is kept"));
+    let details =
+        Client::connect(setup.node.admin).unwrap().get("/api/catalogue/version?name=pypi:demo");
+    assert_eq!(details.unwrap().json()["holds"][0]["versions"], 1);
     assert!(run(&setup, export, 1).contains("npm:left@1.0.0 is not stored"));
     assert!(run(&setup, &format!("{export} --partial"), 0).contains("left out 1"));
     run(&setup, "warm -f npm.json", 0);

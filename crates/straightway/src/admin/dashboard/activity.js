@@ -1,7 +1,7 @@
 // Who holds a version, who has pulled it, and what has been done to its name.
 import { tokenHint } from "./api.js";
 import { $, element, say, update } from "./dom.js";
-import { ago, date, duration, number, shortened } from "./format.js";
+import { ago, count, date, duration, number, shortened } from "./format.js";
 import { partsOf } from "./names.js";
 
 const MOST_NAMED = 3;
@@ -13,8 +13,8 @@ const plain = (...content) => element("li", "note", ...content);
 const who = (token, address) => (token && address ? `${token} at ${address}` : token ?? address);
 
 export function showHolds(holds) {
-  const items = holds.map(({ kind, owner, until_ms: until }) =>
-    item([OWNERS[kind] ?? kind, ...(owner ? [" ", code(owner)] : [])], until === null ? "forever" : `until ${date(until)}`));
+  const items = holds.map(({ kind, owner, versions, until_ms: until }) =>
+    item([OWNERS[kind] ?? kind, ...(owner ? [" ", code(owner)] : []), versions ? `, which keeps ${count(versions, "version")}` : ""], until === null ? "forever" : `until ${date(until)}`));
   update($("artifact-holds"), items.length ? items : [plain("None. It may be evicted when the cache needs room.")]);
 }
 
