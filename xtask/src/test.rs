@@ -353,6 +353,7 @@ const FUZZ: &[&str] = &[
     "document",
     "presets",
     "bundle",
+    "package",
     "s3",
 ];
 const FUZZ_SECONDS: u32 = 4;

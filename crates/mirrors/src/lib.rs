@@ -26,6 +26,7 @@ mod lfs;
 mod lookup;
 mod manifest;
 mod name;
+pub mod package;
 mod preset;
 mod presets;
 mod project_page;

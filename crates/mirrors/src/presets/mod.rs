@@ -11,7 +11,7 @@ mod huggingface;
 mod maven;
 pub(crate) mod npm;
 pub(crate) mod npm_table;
-mod pypi;
+pub(crate) mod pypi;
 mod pypi_table;
 
 pub(crate) use self::docker::OLLAMA;

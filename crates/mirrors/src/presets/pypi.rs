@@ -266,7 +266,7 @@ fn candidate_projects(file: &str) -> Vec<String> {
 }
 
 /// Parses an archive's file name into the normalized project name and the version.
-fn parse_archive_name(file: &str) -> Option<(String, &str)> {
+pub(crate) fn parse_archive_name(file: &str) -> Option<(String, &str)> {
     let extension = ARCHIVE_EXTENSIONS.into_iter().find(|suffix| file.ends_with(suffix))?;
     let stem = &file[..file.len() - extension.len()];
     let (project, version) = if matches!(extension, ".whl" | ".egg") {
@@ -289,7 +289,7 @@ fn parse_archive_name(file: &str) -> Option<(String, &str)> {
     Some((normalize_name(project)?, version))
 }
 
-fn normalize_name(name: &str) -> Option<String> {
+pub(crate) fn normalize_name(name: &str) -> Option<String> {
     let words: Vec<_> = name.split(['-', '_', '.']).filter(|word| !word.is_empty()).collect();
     let is_alphanumeric =
         words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));

@@ -428,7 +428,7 @@ fn latest_date(version: &ArtifactRecord) -> String {
 }
 
 /// Returns the file name of a version's tarball.
-pub(super) fn tarball_name(version: &ArtifactRecord) -> String {
+pub(crate) fn tarball_name(version: &ArtifactRecord) -> String {
     format!("{}-{}.tgz", file_name(&version.repository), version.version)
 }
 
@@ -451,7 +451,7 @@ fn prerelease_label(version: &str) -> impl Iterator<Item = char> {
 }
 
 /// Prepares a version's metadata for recording by removing the fields that [`to_document_entry`] can reconstruct.
-pub(super) fn to_recorded_entry(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
+pub(crate) fn to_recorded_entry(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
     let has_script =
         |name: &&str| entry.get("scripts").is_some_and(|scripts| scripts.get(name).is_some());
     if ["preinstall", "install", "postinstall"].iter().any(has_script) {

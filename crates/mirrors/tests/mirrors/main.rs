@@ -1,6 +1,7 @@
 //! The presets, digests and documents, through the crate's interface.
 #![allow(clippy::unwrap_used, reason = "a helper that fails is a failed test")]
 
+mod any_package;
 mod bundle_limits;
 mod bundles;
 mod digests;
@@ -10,6 +11,8 @@ mod hubs;
 mod install_plans;
 mod lists;
 mod names;
+mod packages;
+mod packing;
 mod page_writer;
 mod read_only;
 mod registries;

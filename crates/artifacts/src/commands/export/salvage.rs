@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use straightway_ledger::{ItemId, Ledger};
 use straightway_mirrors::HubRequest;
+use straightway_mirrors::package::describe_by_tarball;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, describe_by_tarball, own_commit};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, own_commit};
 use straightway_proxy::keep::KeepablePath;
 use tokio::task::spawn_blocking;
 

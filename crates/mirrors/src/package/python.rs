@@ -1,0 +1,94 @@
+//! Describes a wheel or a source archive by its file name and its core metadata.
+use pep440_rs::Version;
+
+use super::archive::{ExtractedFiles, SeekRead, digests_of};
+use super::error::ArchiveFault;
+use crate::digest::Algorithm;
+use crate::presets::pypi::{normalize_name, parse_archive_name};
+use crate::record::{ArtifactRecord, RecordKind, RecordedFile};
+
+pub(super) const WHEEL_METADATA: &str = "METADATA";
+pub(super) const SOURCE_METADATA: &str = "PKG-INFO";
+/// Longer file names do not fit the file systems of installers.
+const MAX_FILE_NAME_BYTES: usize = 255;
+const MAX_REQUIRES_PYTHON_BYTES: usize = 1024;
+
+pub(super) fn is_wheel_metadata(path: &str) -> bool {
+    path.split_once('/')
+        .is_some_and(|(folder, name)| folder.ends_with(".dist-info") && name == WHEEL_METADATA)
+}
+
+pub(super) fn is_source_metadata(path: &str) -> bool {
+    path.trim_start_matches("./").split_once('/').is_some_and(|(_, name)| name == SOURCE_METADATA)
+}
+
+/// Describes the archive `input`, whose files called `metadata_name` are `found`.
+pub(super) fn describe(
+    file_name: &str,
+    metadata_name: &'static str,
+    found: &ExtractedFiles,
+    input: &mut dyn SeekRead,
+) -> Result<ArtifactRecord, ArchiveFault> {
+    let invalid = |reason| ArchiveFault::metadata(metadata_name, reason);
+    let text = match &found[..] {
+        [] => return Err(ArchiveFault::NoMetadata(metadata_name)),
+        [(_, bytes)] => String::from_utf8_lossy(bytes),
+        _ => return Err(invalid("there is more than one")),
+    };
+    let name = field(&text, "Name").ok_or_else(|| invalid("it has no Name"))?;
+    let version = field(&text, "Version").ok_or_else(|| invalid("it has no Version"))?;
+    let (project, named_version) = parse_file_name(file_name).ok_or(ArchiveFault::FileName)?;
+    // The mirror finds a file's version in its name, so the record has that spelling.
+    let mut release = ArtifactRecord::new(RecordKind::PyPi, project, named_version.to_owned());
+    if normalize_name(&name).as_ref() != Some(&release.repository)
+        || !is_same_version(&version, named_version)
+    {
+        return Err(ArchiveFault::other_package(
+            &format!("pypi:{name}@{version}"),
+            &release.name(),
+        ));
+    }
+    let requires_python = field(&text, "Requires-Python").filter(|value| value != "UNKNOWN");
+    if requires_python.as_ref().is_some_and(|value| {
+        value.len() > MAX_REQUIRES_PYTHON_BYTES || value.contains(char::is_control)
+    }) {
+        return Err(invalid("Requires-Python is no list of versions"));
+    }
+    let (len, [digest]) = digests_of(input, [Algorithm::Sha256])?;
+    let blob = Some(digest.hex());
+    let file = RecordedFile::new(file_name.to_owned(), len, digest);
+    release.files.push(RecordedFile { requires_python, blob, ..file });
+    Ok(release)
+}
+
+/// Whether both texts are valid, and spell the same version (PEP 440).
+pub(super) fn is_same_version(one: &str, other: &str) -> bool {
+    one.parse::<Version>().is_ok_and(|one| other.parse::<Version>().is_ok_and(|other| one == other))
+}
+
+/// Returns the project and the version, if installers accept `file_name`.
+fn parse_file_name(file_name: &str) -> Option<(String, &str)> {
+    let has_known_form = match file_name.strip_suffix(".whl") {
+        Some(stem) => {
+            matches!(stem.split('-').count(), 5 | 6) && !stem.split('-').any(str::is_empty)
+        }
+        None => [".tar.gz", ".tgz", ".zip"].iter().any(|end| file_name.ends_with(end)),
+    };
+    let is_plain = file_name.len() <= MAX_FILE_NAME_BYTES
+        && file_name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && file_name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-+!".contains(&byte));
+    parse_archive_name(file_name)
+        .filter(|(_, version)| has_known_form && is_plain && version.parse::<Version>().is_ok())
+}
+
+/// Returns the first header called `name`, with its folded lines joined. The description follows an empty line, and has no headers.
+fn field(metadata: &str, name: &str) -> Option<String> {
+    let mut lines =
+        metadata.trim_start_matches('\u{feff}').lines().take_while(|line| !line.is_empty());
+    let first_line = lines.find_map(|line| {
+        line.split_once(':').filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|pair| pair.1)
+    })?;
+    let mut value = first_line.to_owned();
+    value.extend(lines.take_while(|line| line.starts_with([' ', '\t'])));
+    Some(value.replace('\t', " ").trim().to_owned()).filter(|value| !value.is_empty())
+}
