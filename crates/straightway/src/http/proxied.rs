@@ -1,5 +1,6 @@
 //! Handles requests that match a route, from the cache or the origin.
 pub(super) mod plain;
+pub(super) mod publish;
 mod reply;
 mod request;
 mod upload;
@@ -22,7 +23,8 @@ use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{purge, tunnel};
 use crate::auth::GuardedAction;
-use crate::state::NodeState;
+use crate::boxed;
+use publish::PackageWrite;
 pub(crate) use reply::problem_from_error;
 use reply::respond;
 pub(super) use request::{build_request, find_route, host_of};
@@ -57,11 +59,17 @@ pub(super) async fn handle(
         return Err(problem);
     }
     let mut may_write = true;
-    if is_forwarded
-        && exchange.node().tokens.has_private_paths()
-        && is_in_allow_clients(exchange, &route) != Some(true)
-        && let Err(problem) = authorize_forward(exchange.node(), &route, &parts)
-    {
+    // A member's writes store the files of an import, which it has checked itself.
+    if route.has_own_names() && !exchange.client.is_member() {
+        if let Some(write) = PackageWrite::of(&route, &parts) {
+            let may_forward = authorize_forward(exchange, &route, &parts);
+            let upload =
+                || publish::handle((exchange, proxy, route), (parts, body), write, may_forward);
+            return Ok(boxed::in_place(upload).await);
+        }
+        may_write = !publish::is_search(&route, &parts);
+    }
+    if is_forwarded && let Err(problem) = authorize_forward(exchange, &route, &parts) {
         if !route.looks_read_only(&parts.method, &parts.uri) {
             if !body.is_end_stream() {
                 exchange.linger();
@@ -125,7 +133,11 @@ async fn require_stored(
 
 /// Checks the client's permissions before its request is forwarded to the origin. A private path needs the same read or write permission as
 /// for local access. The check also covers aliases, which are other paths to the same resource.
-fn authorize_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
+fn authorize_forward(exchange: &Exchange, route: &Route, parts: &Parts) -> Result<(), Problem> {
+    let node = exchange.node();
+    if !node.tokens.has_private_paths() || is_in_allow_clients(exchange, route) == Some(true) {
+        return Ok(());
+    }
     let path = parts.uri.path();
     let headers = &parts.headers;
     let aliases = route.aliases_as_forwarded(&parts.uri);

@@ -87,6 +87,9 @@ async fn respond(
         return Ok(s3::respond(exchange, parts).await);
     }
     let had_prefix = public::strip_prefix(exchange.node(), parts);
+    if parts.method == Method::POST {
+        proxied::publish::complete_path(exchange.node(), parts);
+    }
     let refusal = admission::check_request(exchange, parts);
     public::attach_url(exchange, parts, had_prefix);
     if parts.method == Method::OPTIONS && welcome::asks_for_mirrors(parts) {

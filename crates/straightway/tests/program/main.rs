@@ -38,6 +38,7 @@ mod origin_accounts;
 mod origin_logins;
 #[path = "../proxy/origins/mod.rs"]
 mod origins;
+mod own_packages;
 mod probe;
 #[path = "../process/mod.rs"]
 mod process;

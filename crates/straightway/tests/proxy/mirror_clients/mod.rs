@@ -15,6 +15,7 @@ mod maven;
 mod npm;
 mod oci;
 mod ollama;
+mod publish;
 mod pypi;
 mod server;
 mod site;

@@ -1,0 +1,57 @@
+//! The answers to uploads, in the forms that package managers print.
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
+use hyper::ext::ReasonPhrase;
+use serde_json::Value;
+use straightway_mirrors::package::PackageError;
+
+use crate::http::body::Body;
+use crate::http::problem::Problem;
+
+/// Maximum length of a reason phrase, because reverse proxies limit the size of a response's head.
+const MAX_REASON_CHARS: usize = 512;
+
+pub(super) fn published() -> Response<Body> {
+    let mut response =
+        Response::new(Body::from(Bytes::from_static(br#"{"ok":true,"success":true}"#)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// Repeats the message in the field `error`, which npm and Yarn print, and for Python in the reason phrase, which twine prints.
+pub(super) fn refused(problem: Problem, is_python: bool) -> Response<Body> {
+    let detail = problem.clone().into_detail();
+    let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
+    let reason: String = detail.chars().take(MAX_REASON_CHARS).map(printable).collect();
+    let mut response = problem.into_response::<Bytes>().map(|document| {
+        let mut document: Value = serde_json::from_slice(&document).unwrap_or_default();
+        document["error"] = detail.into();
+        Body::from(Bytes::from(document.to_string()))
+    });
+    if is_python && let Ok(reason) = ReasonPhrase::try_from(reason) {
+        response.extensions_mut().insert(reason);
+    }
+    response
+}
+
+/// Refuses `npm unpublish`, `npm deprecate`, `npm dist-tag` and the like.
+pub(super) fn unchangeable(name: &str) -> Problem {
+    let detail = format!(
+        "{name} is an own package of this mirror, which npm can only publish, view and install; publish a new version, or remove one with straightway rm npm:{name}@VERSION"
+    );
+    Problem::new(StatusCode::FORBIDDEN, detail)
+}
+
+impl From<PackageError> for Problem {
+    fn from(error: PackageError) -> Self {
+        let PackageError::Io(cause) = error else {
+            return Self::new(StatusCode::BAD_REQUEST, error.to_string());
+        };
+        let detail = format!(
+            "the upload cannot wait in the node's data directory ({}); make room on that disk or check it",
+            cause.kind()
+        );
+        Self::new(StatusCode::INSUFFICIENT_STORAGE, detail)
+    }
+}

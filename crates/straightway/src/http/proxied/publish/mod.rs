@@ -1,0 +1,206 @@
+//! Uploads of packages at a route with own names: publishes those of reserved names, and decides which others go on to the service.
+mod answer;
+mod rights;
+mod spool;
+mod store;
+
+use std::io::BufRead;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt as _;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{Extensions, Method, Response, StatusCode};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt as _, StreamBody};
+use percent_encoding::percent_decode_str;
+use straightway_mirrors::UpstreamLocation;
+use straightway_mirrors::package::{PackageError, read_npm_upload, read_python_upload};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind};
+use straightway_proxy::{Proxy, Route};
+
+use self::rights::UploadRights;
+use self::spool::{Spool, SpoolWriter, SpooledRange};
+use super::reply::respond;
+use super::request::{build_request, host_of};
+use crate::http::body::Body;
+use crate::http::exchange::Exchange;
+use crate::http::problem::Problem;
+use crate::http::request_body::RequestBody;
+use crate::state::NodeState;
+
+/// A request that may change a package.
+pub(super) enum PackageWrite {
+    /// A form, whose body names the project.
+    PythonUpload,
+    /// The document of this reserved npm package.
+    NpmUpload(String),
+    /// Any other change of this reserved npm package.
+    NpmChange(String),
+}
+
+/// What becomes of a received body.
+enum Received {
+    Package(Box<ArtifactRecord>, SpooledRange),
+    ForService(SpooledRange),
+}
+
+impl PackageWrite {
+    /// Classifies a request at a route with own names. `None` leaves it to the proxy, which passes on a write only with a login for the service.
+    pub(super) fn of(route: &Route, parts: &Parts) -> Option<Self> {
+        let preset = route.preset()?;
+        match RecordKind::of(preset.about().name)? {
+            RecordKind::PyPi if parts.method == Method::POST && !is_search(route, parts) => {
+                Some(Self::PythonUpload)
+            }
+            RecordKind::Npm => {
+                let path = parts.uri.path().strip_prefix(&route.settings.path)?.trim_matches('/');
+                // npm begins other changes with such a read, and would report a 404 as a missing package.
+                let begins_change = parts.uri.query() == Some("write=true")
+                    || path.starts_with("-/package/") && path.ends_with("/dist-tags");
+                if parts.method.is_safe() && !begins_change {
+                    return None;
+                }
+                let location = UpstreamLocation { host: None, path: path.to_owned(), query: None };
+                let name = Some(preset.subject(&location)?.repository)
+                    .filter(|name| route.reserves(name))?;
+                if parts.method == Method::PUT && percent_decode_str(path).eq(name.bytes()) {
+                    Some(Self::NpmUpload(name))
+                } else {
+                    Some(Self::NpmChange(name))
+                }
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.
+pub(super) fn is_search(route: &Route, parts: &Parts) -> bool {
+    is_python_index(route)
+        && route.looks_read_only(&parts.method, &parts.uri)
+        && !content_type(parts).to_ascii_lowercase().starts_with("multipart/")
+}
+
+/// Appends the slash to a `POST` to the path of a Python index with own names, so that no other route gets the upload.
+pub(in crate::http) fn complete_path(node: &NodeState, parts: &mut Parts) {
+    let Some(proxy) = node.proxy() else { return };
+    let path = format!("{}/", parts.uri.path());
+    let routes = proxy.routes.load();
+    if let Ok(Some(route)) = routes.choose(host_of(&parts.uri, &parts.headers), &path)
+        && route.settings.path == path
+        && route.has_own_names()
+        && is_python_index(route)
+    {
+        let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let mut uri = parts.uri.clone().into_parts();
+        uri.path_and_query = (path + &query).parse().ok();
+        parts.uri = uri.try_into().unwrap_or_else(|_| parts.uri.clone());
+    }
+}
+
+/// Publishes an upload, passes it on or refuses it. `may_forward` says whether the client may write to the service through this route.
+pub(super) async fn handle(
+    (exchange, proxy, route): (&Arc<Exchange>, &Arc<Proxy>, Arc<Route>),
+    (parts, body): (Parts, RequestBody),
+    write: PackageWrite,
+    may_forward: Result<(), Problem>,
+) -> Response<Body> {
+    if !body.is_end_stream() {
+        // A refusal leaves the body unread.
+        exchange.linger();
+    }
+    let is_python = matches!(write, PackageWrite::PythonUpload);
+    let outcome = async {
+        let rights = UploadRights::new(exchange.node(), &route, &parts.headers, may_forward);
+        match receive(exchange, &parts, body, write, rights).await? {
+            Received::Package(package, archive) => {
+                store::publish(exchange, proxy, &route, &parts, *package, archive).await?;
+                Ok(answer::published())
+            }
+            Received::ForService(body) => pass_on(exchange, proxy, route, parts, body).await,
+        }
+    };
+    outcome.await.unwrap_or_else(|problem| answer::refused(problem, is_python))
+}
+
+async fn receive(
+    exchange: &Exchange,
+    parts: &Parts,
+    body: RequestBody,
+    write: PackageWrite,
+    rights: UploadRights,
+) -> Result<Received, Problem> {
+    match write {
+        PackageWrite::NpmChange(name) => Err(answer::unchangeable(&name)),
+        PackageWrite::NpmUpload(name) => {
+            rights.check_name(&name)?;
+            let spool = Spool::admit(exchange.node(), &body, true).await?;
+            spool.fill(exchange, body, move |body, spool| read_npm(&name, body, spool)).await
+        }
+        PackageWrite::PythonUpload => {
+            rights.check_any()?;
+            let spool = Spool::admit(exchange.node(), &body, rights.may_publish()).await?;
+            let content_type = content_type(parts).to_owned();
+            let read = move |body: &mut dyn BufRead, spool: SpoolWriter| {
+                read_python(&content_type, &rights, body, spool)
+            };
+            spool.fill(exchange, body, read).await
+        }
+    }
+}
+
+fn read_npm(
+    name: &str,
+    body: &mut dyn BufRead,
+    mut spool: SpoolWriter,
+) -> Result<Received, Problem> {
+    let upload = match read_npm_upload(name, body, &mut spool) {
+        Err(PackageError::NoTarball) => return Err(answer::unchangeable(name)),
+        result => result?,
+    };
+    let mut archive = spool.finish()?;
+    Ok(Received::Package(Box::new(upload.describe(&mut archive)?), archive))
+}
+
+/// Holds the whole form, because a name may follow the file, and the service must get nothing before all names are known.
+fn read_python(
+    content_type: &str,
+    rights: &UploadRights,
+    body: &mut dyn BufRead,
+    mut spool: SpoolWriter,
+) -> Result<Received, Problem> {
+    let mut is_reserved = false;
+    let upload = read_python_upload(content_type, &mut spool.copying(body), &mut |name| {
+        is_reserved |= rights.route.reserves(name);
+        rights.check_name(name)
+    })?;
+    if !is_reserved {
+        return Ok(Received::ForService(spool.finish()?));
+    }
+    let mut archive = spool.finish()?.part(upload.archive.clone());
+    Ok(Received::Package(Box::new(upload.describe(&mut archive)?), archive))
+}
+
+async fn pass_on(
+    exchange: &Arc<Exchange>,
+    proxy: &Proxy,
+    route: Arc<Route>,
+    parts: Parts,
+    body: SpooledRange,
+) -> Result<Response<Body>, Problem> {
+    let request = build_request(exchange, route, parts);
+    let frames = body.into_chunks().map_ok(Frame::data).map_err(Into::into);
+    let body = StreamBody::new(frames).boxed_unsync();
+    let response = proxy.forward(&request, body, Extensions::new()).await;
+    let response = respond(exchange, &request, response).await?;
+    response.ok_or_else(|| Problem::new(StatusCode::BAD_GATEWAY, "the service's answer is lost"))
+}
+
+fn is_python_index(route: &Route) -> bool {
+    route.preset().is_some_and(|preset| preset.about().name == RecordKind::PyPi.name())
+}
+
+fn content_type(parts: &Parts) -> &str {
+    parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}

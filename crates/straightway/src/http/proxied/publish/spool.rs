@@ -1,0 +1,268 @@
+//! [`Spool`]: holds an upload in a file without a name, so that even a killed process leaves none behind.
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use http::StatusCode;
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
+use straightway_mirrors::package::PackageError;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::config::units::human_bytes;
+use crate::counters::bump;
+use crate::http::exchange::{Exchange, ExchangePhase};
+use crate::http::problem::Problem;
+use crate::http::request_body::RequestBody;
+use crate::state::NodeState;
+
+/// The limits for clients that may publish. Each upload takes a thread while it is read.
+static PUBLISHERS: SpoolLimits =
+    SpoolLimits { permits: Semaphore::const_new(4), max_bytes: 8 << 30 };
+/// The limits for clients that only have a login for the service, which the node cannot check.
+static OTHERS: SpoolLimits = SpoolLimits { permits: Semaphore::const_new(2), max_bytes: 1 << 30 };
+/// How long an upload waits for its turn. Clients repeat a refused one at once, or not at all.
+const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
+/// The space that uploads leave free, because a member stops if its Raft log cannot grow.
+const RESERVE_BYTES: u64 = 64 << 20;
+const CHUNK_BYTES: usize = 512 << 10;
+const MAX_QUEUED_CHUNKS: usize = 4;
+
+struct SpoolLimits {
+    permits: Semaphore,
+    max_bytes: u64,
+}
+
+/// The right to hold one upload.
+pub(super) struct Spool {
+    folder: PathBuf,
+    max_bytes: u64,
+    permit: SemaphorePermit<'static>,
+}
+
+/// Appends to the file of a [`Spool`]. It does blocking I/O.
+pub(super) struct SpoolWriter(BufWriter<SpooledRange>);
+
+/// Bytes in the file of a [`Spool`]. Reading them blocks, except through [`Self::into_chunks`].
+#[derive(Debug)]
+pub(super) struct SpooledRange {
+    file: File,
+    range: Range<u64>,
+    /// The position of the next read, from the start of `range`.
+    position: u64,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl Spool {
+    /// Waits until the node may take in `body`.
+    pub(super) async fn admit(
+        node: &NodeState,
+        body: &RequestBody,
+        may_publish: bool,
+    ) -> Result<Self, Problem> {
+        let SpoolLimits { permits, max_bytes } = if may_publish { &PUBLISHERS } else { &OTHERS };
+        let max_bytes = *max_bytes;
+        let announced_bytes = body.size_hint().lower();
+        let folder = node.storage.data_dir().to_owned();
+        if announced_bytes > max_bytes {
+            return Err(too_large(max_bytes));
+        }
+        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, permits.acquire()).await else {
+            return Err(Problem::busy("too many uploads are running; try again later"));
+        };
+        Ok(Self { folder, max_bytes, permit })
+    }
+
+    /// Runs `read` on a blocking thread, and hands it `body` as that arrives. Stops receiving as soon as `read` returns.
+    pub(super) async fn fill<T: Send + 'static>(
+        self,
+        exchange: &Exchange,
+        body: RequestBody,
+        read: impl FnOnce(&mut dyn BufRead, SpoolWriter) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let Self { folder, max_bytes, permit } = self;
+        let (sender, chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        let reader = spawn_blocking(move || {
+            let file = fs::create_dir_all(&folder).and_then(|()| tempfile::tempfile_in(&folder));
+            let file = file.map_err(PackageError::Io)?;
+            let empty = SpooledRange { file, range: 0..0, position: 0, _permit: permit };
+            let writer = SpoolWriter(BufWriter::with_capacity(CHUNK_BYTES, empty));
+            read(&mut ChunkReader { chunks, chunk: Bytes::new() }, writer)
+        });
+        receive(exchange, body, max_bytes, sender).await?;
+        reader.await.map_err(|_| Problem::busy("the node is stopping; upload it again"))?
+    }
+}
+
+impl SpoolWriter {
+    /// Returns a reader of `body` that appends all that it reads.
+    pub(super) fn copying<'a>(&'a mut self, body: &'a mut dyn BufRead) -> impl BufRead + 'a {
+        BufReader::with_capacity(CHUNK_BYTES, CopyingReader { body, spool: self })
+    }
+
+    /// Returns all written bytes.
+    pub(super) fn finish(self) -> Result<SpooledRange, PackageError> {
+        Ok(self.0.into_inner().map_err(io::IntoInnerError::into_error)?)
+    }
+}
+
+impl Write for SpoolWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl SpooledRange {
+    /// Keeps only the bytes at these offsets of the file.
+    pub(super) fn part(self, range: Range<u64>) -> Self {
+        Self { range, ..self }
+    }
+
+    pub(super) fn into_chunks(self) -> BoxStream<'static, io::Result<Bytes>> {
+        let chunks = stream::try_unfold(Self { position: 0, ..self }, |mut rest| async {
+            let read_chunk = move || {
+                let mut chunk = vec![0; CHUNK_BYTES];
+                let len = rest.read(&mut chunk)?;
+                chunk.truncate(len);
+                Ok((len > 0).then(|| (chunk.into(), rest)))
+            };
+            spawn_blocking(read_chunk).await?
+        });
+        chunks.boxed()
+    }
+
+    fn len(&self) -> u64 {
+        self.range.end - self.range.start
+    }
+}
+
+impl Read for SpooledRange {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let offset = self.range.start + self.position.min(self.len());
+        let len = buffer.len().min((self.range.end - offset).try_into().unwrap_or(usize::MAX));
+        self.file.read_exact_at(&mut buffer[..len], offset)?;
+        self.position += len as u64;
+        Ok(len)
+    }
+}
+
+impl Seek for SpooledRange {
+    fn seek(&mut self, target: SeekFrom) -> io::Result<u64> {
+        let position = match target {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::End(distance) => self.len().checked_add_signed(distance),
+            SeekFrom::Current(distance) => self.position.checked_add_signed(distance),
+        };
+        self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.position)
+    }
+}
+
+impl Write for SpooledRange {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Check before each write, because other uploads take the same space.
+        let system = rustix::fs::fstatvfs(&self.file)?;
+        if system.f_bavail.saturating_mul(system.f_frsize) < RESERVE_BYTES + bytes.len() as u64 {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.file.write_all_at(bytes, self.range.end)?;
+        self.range.end += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Sends the chunks of `body`, until it ends or the receiver has read enough. The timeout for stalled uploads applies.
+async fn receive(
+    exchange: &Exchange,
+    mut body: RequestBody,
+    max_bytes: u64,
+    sender: mpsc::Sender<Bytes>,
+) -> Result<(), Problem> {
+    let mut received_bytes = 0;
+    while let Ok(slot) = sender.reserve().await {
+        exchange.set_phase(ExchangePhase::Receiving);
+        let frame = tokio::select! {
+            frame = body.frame() => frame,
+            () = sender.closed() => None,
+        };
+        exchange.set_phase(ExchangePhase::Handling);
+        let Some(frame) = frame else { break };
+        let frame = frame.map_err(|_| {
+            Problem::new(StatusCode::BAD_REQUEST, "the upload broke off; send it again")
+        })?;
+        let chunk = frame.into_data().unwrap_or_default();
+        bump(&exchange.counters().received_bytes, chunk.len() as u64);
+        received_bytes += chunk.len() as u64;
+        if received_bytes > max_bytes {
+            return Err(too_large(max_bytes));
+        }
+        slot.send(chunk);
+    }
+    Ok(())
+}
+
+fn too_large(max_bytes: u64) -> Problem {
+    let detail = format!(
+        "the upload has more than {}; publish a larger package with straightway import",
+        human_bytes(max_bytes)
+    );
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
+}
+
+/// Reads the chunks that [`receive`] sends.
+struct ChunkReader {
+    chunks: mpsc::Receiver<Bytes>,
+    chunk: Bytes,
+}
+
+impl BufRead for ChunkReader {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.chunk.is_empty()
+            && let Some(chunk) = self.chunks.blocking_recv()
+        {
+            self.chunk = chunk;
+        }
+        Ok(&self.chunk)
+    }
+
+    fn consume(&mut self, len: usize) {
+        self.chunk.advance(len);
+    }
+}
+
+impl Read for ChunkReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.fill_buf()?.read(buffer)?;
+        self.consume(len);
+        Ok(len)
+    }
+}
+
+struct CopyingReader<'a> {
+    body: &'a mut dyn BufRead,
+    spool: &'a mut SpoolWriter,
+}
+
+impl Read for CopyingReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.body.read(buffer)?;
+        self.spool.write_all(&buffer[..len])?;
+        Ok(len)
+    }
+}

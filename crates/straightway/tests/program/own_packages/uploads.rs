@@ -1,0 +1,161 @@
+//! Uploads on the data listener.
+use straightway_testing::http::Answer;
+
+use super::archives::{tarball, wheel};
+use super::packing::{FORM_TYPE, form_of, npm_document};
+use super::site::{Site, TOKENS};
+use crate::support::pattern;
+
+fn form(name: &str, version: &str, content: &[u8]) -> Vec<u8> {
+    let (file_name, archive) = wheel(name, version, "py3-none-any", content);
+    form_of(&[(":action", "file_upload"), ("name", name)], (&file_name, &archive), &[])
+}
+
+fn document(name: &str, version: &str, tag: &str, content: &[u8]) -> Vec<u8> {
+    npm_document(name, version, tag, &tarball(name, version, content).1).to_string().into_bytes()
+}
+
+/// Sends a `request` such as `PUT /path`, with the bearer token `login` unless that is empty.
+fn send(site: &Site, request: &str, login: &str, more: &[(&str, &str)], body: &[u8]) -> Answer {
+    let (method, path) = request.split_once(' ').unwrap();
+    let bearer = format!("Bearer {login}");
+    let mut headers = more.to_vec();
+    headers.extend((!login.is_empty()).then_some(("authorization", &*bearer)));
+    site.node.client().request(method, path, &headers, Some(body)).unwrap()
+}
+
+fn post(site: &Site, path: &str, login: &str, body: &[u8]) -> Answer {
+    send(site, &format!("POST {path}"), login, &[("content-type", FORM_TYPE)], body)
+}
+
+#[track_caller]
+fn assert_refused(answer: &Answer, status: u16, reason: &str) {
+    let error = answer.json()["error"].to_string();
+    assert!(answer.status == status && error.contains(reason), "{}: {error}", answer.status);
+}
+
+#[test]
+fn a_wheel_is_published_at_each_usual_url_and_never_replaced() {
+    let site = Site::start(TOKENS);
+    let content = pattern(1, 3 << 20);
+    for (version, path) in
+        ["/", "", "/legacy/", "/legacy", "/simple/", "/simple"].iter().enumerate()
+    {
+        let body =
+            form("acme-tools", &version.to_string(), if version == 0 { &content } else { b"" });
+        let answer = post(&site, &format!("/pypi{path}"), "writer", &body);
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    }
+    assert_eq!(post(&site, "/pypi/", "writer", &form("acme-tools", "1", b"")).status, 200);
+    let rebuilt = form("acme-tools", "0", b"other");
+    assert_refused(&post(&site, "/pypi/", "writer", &rebuilt), 409, "already exists");
+    let (name, archive) = wheel("acme-tools", "0", "py3-none-any", &content);
+    assert!(site.get(&format!("/pypi/packages/{name}")).body == archive);
+    let history = site.run(&["history"]).unwrap();
+    assert!(history.contains("writer") && history.contains("127.0.0.1"), "{history}");
+    assert_eq!(site.service.lines(), [""; 0]);
+}
+
+#[test]
+fn npm_can_only_publish() {
+    let site = Site::start(TOKENS);
+    let put =
+        |path: &str, body: &[u8]| send(&site, &format!("PUT /npm/{path}"), "writer", &[], body);
+    for (path, version, tag) in [
+        ("@acme%2fui", "1.0.0", "latest"),
+        ("%40acme%2Fui", "1.1.0", "latest"),
+        ("@acme/ui/", "2.0.0", "next"),
+    ] {
+        let answer = put(path, &document("@acme/ui", version, tag, b""));
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    }
+    let tags = &site.get("/npm/@acme%2fui").json()["dist-tags"];
+    assert!(tags["latest"] == "1.1.0" && tags["next"] == "2.0.0", "{tags}");
+    let rebuilt = document("@acme/ui", "1.0.0", "latest", b"other");
+    assert_refused(&put("@acme%2fui", &rebuilt), 409, "already exists");
+    assert_refused(&put("@acme%2fother", &rebuilt), 400, "holds npm:@acme/ui@1.0.0");
+    for request in [
+        "PUT /npm/@acme%2fui",
+        "PUT /npm/@acme%2fui/-rev/1",
+        "DELETE /npm/@acme%2fui/-rev/1",
+        "GET /npm/@acme%2fui?write=true",
+        "GET /npm/-/package/@acme%2fui/dist-tags",
+        "PUT /npm/-/package/@acme%2fui/dist-tags/old",
+    ] {
+        assert_refused(&send(&site, request, "writer", &[], b"{}"), 403, "straightway rm");
+    }
+    assert_eq!(site.service.lines(), [""; 0]);
+}
+
+#[test]
+fn rights_and_size_are_checked_before_the_body_arrives() {
+    let site = Site::start(TOKENS);
+    let page = ("origin", "https://page.example");
+    for (method, path) in [("POST", "/pypi/"), ("PUT", "/npm/@acme%2fui")] {
+        for (headers, len, status) in [
+            (&[][..], "9", 401),
+            (&[("authorization", "Bearer reader")], "9", 403),
+            (&[("authorization", "Bearer writer"), page], "9", 403),
+            (&[("authorization", "Bearer writer")], "99999999999", 413),
+        ] {
+            let mut client = site.node.client();
+            let all = [headers, &[("content-type", FORM_TYPE), ("content-length", len)]].concat();
+            client.send(method, path, &all, None).unwrap();
+            let answer = client.answer(method).unwrap();
+            assert_eq!(answer.status, status, "{path} {headers:?}");
+            assert_eq!(answer.header("www-authenticate").is_some(), status == 401);
+        }
+    }
+    assert_eq!(post(&site, "/pypi/", "narrow", &form("acme-ui", "1", b"")).status, 200);
+    assert_refused(
+        &post(&site, "/pypi/", "narrow", &form("acme-b", "1", b"")),
+        403,
+        "may not write",
+    );
+}
+
+#[test]
+fn without_tokens_any_client_but_a_web_page_may_publish() {
+    let site = Site::start("");
+    let body = form("acme-tools", "1", b"");
+    let from_page = [("content-type", FORM_TYPE), ("origin", "https://page.example")];
+    assert_refused(&send(&site, "POST /pypi/", "", &from_page, &body), 403, "--allow-origin");
+    for login in ["", "unused"] {
+        assert_eq!(post(&site, "/pypi/", login, &body).status, 200);
+    }
+    assert_eq!(site.service.lines(), [""; 0]);
+}
+
+#[test]
+fn only_a_readable_upload_of_another_name_goes_on_and_only_with_a_login_for_the_service() {
+    let site = Site::start(TOKENS);
+    let public = form("public", "1", &pattern(2, 1 << 20));
+    let public_npm = document("public", "1.0.0", "latest", b"");
+    let [reserved, other] =
+        ["acme-tools", "public"].map(|name| wheel(name, "1", "py3-none-any", b""));
+    for (login, body, status) in [
+        ("writer", &public[..], 403),
+        ("", &public, 401),
+        ("mine", &public[..public.len() - 9], 400),
+        ("mine", &form("Acme.Tools", "1", b""), 401),
+        ("mine", &form_of(&[("name", "public")], (&reserved.0, &reserved.1), &[]), 401),
+        ("mine", &form_of(&[], (&other.0, &other.1), &[("name", "acme_tools")]), 401),
+    ] {
+        assert_eq!(post(&site, "/pypi/", login, body).status, status, "{login}");
+    }
+    assert_refused(&send(&site, "PUT /npm/public", "writer", &[], &public_npm), 403, "own_names");
+    assert_eq!(send(&site, "POST /pypi/", "mine", &[], &reserved.1).status, 403);
+    assert_eq!(site.service.lines(), [""; 0]);
+
+    assert_eq!(post(&site, "/pypi/legacy/", "mine", &public).status, 202);
+    let asked = &site.service.asked("/python/legacy/")[0];
+    assert!(asked.body == public && asked.field("authorization") == Some("Bearer mine"));
+    for (request, login, body) in [
+        ("PUT /npm/public", "mine", &public_npm[..]),
+        ("PUT /npm/-/user/org.couchdb.user:me", "", b"{}"),
+        ("POST /pypi/", "", b"<methodName>search</methodName>"),
+        ("POST /plain/", "", &reserved.1),
+    ] {
+        assert_eq!(send(&site, request, login, &[], body).status, 202, "{request}");
+    }
+}
