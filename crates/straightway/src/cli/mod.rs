@@ -96,7 +96,7 @@ enum CliCommand {
     Warm(warm::WarmArgs),
     /// Write stored models, images and packages into a tar bundle
     Export(export::ExportArgs),
-    /// Verify and store a bundle, or the models and images of a folder
+    /// Verify and store a bundle, own packages, or the models and images of a folder
     Import(import::ImportArgs),
     /// Check stored artifacts against their digests, and mend them
     Verify(verify::VerifyArgs),

@@ -1,4 +1,4 @@
-//! `import`: sends a bundle, or the files of a folder, to a node.
+//! `import`: sends a bundle, packages, or the files of a folder, to a node.
 //!
 //! The node asks for the parts of an archive or a folder that it lacks. A pipe is sent as a stream, and so is everything for a node that
 //! does not upgrade the connection.
@@ -9,6 +9,7 @@ mod hub_cache;
 mod inspect;
 mod on_demand;
 mod own_model;
+mod packages;
 mod scan;
 mod secrets;
 mod source;
@@ -58,9 +59,10 @@ const NO_UPGRADE_WARNING: &str = "the node or a proxy has refused to upgrade the
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct ImportArgs {
-    /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout
-    #[arg(value_name = "FILE|FOLDER", value_parser = path_parser())]
-    from: PathBuf,
+    /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout; or any number of your own
+    /// wheels, source archives and npm tarballs
+    #[arg(value_name = "FILE|FOLDER", required = true, value_parser = path_parser())]
+    from: Vec<PathBuf>,
     /// Serve the folder as this model, such as huggingface:acme/my-model, and never ask the service for that name
     #[arg(long = "as", value_name = "NAME", value_parser = own_model::parse_repository)]
     own_name: Option<String>,
@@ -92,7 +94,7 @@ impl ImportArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let mode = self.mode().map_err(|reason| CommandFailure::Error(reason.into()))?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
-        let name = self.from.display().to_string();
+        let name = self.name();
         let (source, ScanReport { omitted_files, warnings }) =
             self.open(mode, global.quiet || global.json).await?;
         let bar = Arc::new(TransferBar::new(&name, global.quiet || global.json));
@@ -149,7 +151,7 @@ impl ImportArgs {
         source: BundleSource,
         bar: Arc<TransferBar>,
     ) -> Result<Value, CommandFailure> {
-        let name = self.from.display().to_string();
+        let name = self.name();
         let silent_address = if self.dry_run { silent_address(client).await } else { None };
         if let Some(head) = source.contents().filter(|_| silent_address.is_none()).map(head_of) {
             let seals = if source.has_seals() { "&seals=true" } else { "" };
@@ -185,9 +187,18 @@ impl ImportArgs {
         error_receiver.try_recv().map_or(report, |error| Err(error.into()))
     }
 
+    /// How messages name the input.
+    fn name(&self) -> String {
+        match &self.from[..] {
+            [path] => path.display().to_string(),
+            paths => format!("the list of {} files", paths.len()),
+        }
+    }
+
     fn mode(&self) -> Result<ImportMode, String> {
-        match (is_folder(&self.from), self.own_name.is_some() || self.publish) {
-            (false, true) => Err(format!("{} is no folder, which --as and --publish need", self.from.display())),
+        let is_one_folder = matches!(&self.from[..], [path] if is_folder(path));
+        match (is_one_folder, self.own_name.is_some() || self.publish) {
+            (false, true) => Err(format!("{} is no folder, which --as and --publish need", self.name())),
             (true, false) if self.keep.is_some() => Err(
                 "the files of a folder get no names, so they cannot be kept; add --as NAME for a model or --publish for a Hugging Face cache, or run warm --keep after the import".to_owned(),
             ),
@@ -201,14 +212,18 @@ impl ImportArgs {
         mode: ImportMode,
         quiet: bool,
     ) -> Result<(BundleSource, ScanReport), CommandFailure> {
-        let path = self.from.clone();
+        let paths = self.from.clone();
         let own_name = self.own_name.clone();
         let open_task = spawn_blocking(move || -> Result<_, SourceError> {
-            if !is_folder(&path) {
-                return Ok((archive::open(&path)?, ScanReport::default()));
+            let path = match &paths[..] {
+                [path] if !packages::is_package(path)? => path,
+                paths => return packages::open(paths),
+            };
+            if !is_folder(path) {
+                return Ok((archive::open(path)?, ScanReport::default()));
             }
             let mut scan = FolderScan::new(TransferBar::new("checking", quiet));
-            let source = folder::open(&path, own_name, mode, &mut scan);
+            let source = folder::open(path, own_name, mode, &mut scan);
             let report = scan.finish();
             Ok((source?, report))
         });

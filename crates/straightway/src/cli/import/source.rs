@@ -9,6 +9,7 @@ use straightway_artifacts::bundle::{Blake3, SealKey};
 use straightway_mirrors::bundle::{
     BundleContents, BundleError, END_OF_ARCHIVE, EntryName, padding,
 };
+use straightway_mirrors::package::PackageError;
 use thiserror::Error;
 use tokio::sync::mpsc::Sender;
 
@@ -22,6 +23,10 @@ pub(super) const READ_BYTES: u64 = 512 * 1024;
 pub(super) enum SourceError {
     #[error(transparent)]
     Bundle(#[from] BundleError),
+    #[error(transparent)]
+    Package(#[from] PackageError),
+    #[error("{} is no wheel, source archive or npm tarball, so nothing is imported; leave it out, and import a bundle or a folder by itself", .0.display())]
+    NoPackage(PathBuf),
     #[error("reading {} failed", .0.display())]
     Read(PathBuf, #[source] io::Error),
     #[error(

@@ -1,0 +1,66 @@
+//! `import FILE...`
+use std::fs;
+
+use serde_json::json;
+
+use super::archives::{tarball, wheel};
+use super::packing::tar_gz_of;
+use super::site::Site;
+
+fn save(site: &Site, (name, bytes): (String, Vec<u8>)) -> String {
+    fs::write(site.folder.path().join(&name), bytes).unwrap();
+    name
+}
+
+#[test]
+fn the_files_of_a_build_are_published_together() {
+    let site = Site::start("");
+    let source = tar_gz_of(&[("acme_tools-1.0/PKG-INFO", b"Name: acme-tools\nVersion: 1.0\n")]);
+    let files = [
+        wheel("acme-tools", "1.0", "py3-none-any", b"one"),
+        ("acme_tools-1.0.tar.gz".to_owned(), source.clone()),
+        ("renamed.tar.gz".to_owned(), tarball("@acme/ui", "1.0.0", b"").1),
+        tarball("@acme/ui", "2.0.0-rc.1", b""),
+        (".gitignore".to_owned(), b"*".into()),
+        ("acme_tools-1.0.tar.gz.publish.attestation".to_owned(), b"{}".into()),
+    ];
+    let names = files.map(|file| save(&site, file));
+    let words: Vec<_> = ["import"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    let printed = site.run(&[&words[..], &["--dry-run"]].concat()).unwrap();
+    assert!(printed.contains("would import 4 files"), "{printed}");
+    assert_eq!(site.get("/pypi/simple/acme-tools/").status, 404);
+
+    let printed = site.run(&words).unwrap();
+    for text in
+        ["pypi:acme-tools@1.0 (", "npm:@acme/ui@1.0.0 (latest", "kept forever", ".gitignore is no"]
+    {
+        assert!(printed.contains(text), "{text}: {printed}");
+    }
+    let page = site.get("/pypi/simple/acme-tools/");
+    assert!(page.text().contains(&names[0]) && page.text().contains("=3.9"), "{}", page.text());
+    assert_eq!(site.get("/pypi/packages/acme_tools-1.0.tar.gz").body, source);
+    assert_eq!(site.get("/npm/@acme%2fui").json()["dist-tags"], json!({ "latest": "1.0.0" }));
+    assert_eq!(site.service.lines(), [""; 0]);
+}
+
+#[test]
+fn one_bad_file_publishes_nothing() {
+    let site = Site::start("");
+    let sound = save(&site, wheel("acme-tools", "1.0", "py3-none-any", b""));
+    for (file, reason) in [
+        (wheel("other", "1.0", "py3-none-any", b""), "own_names"),
+        (
+            ("acme_b-1-py3-none-any.whl".to_owned(), Vec::new()),
+            "acme_b-1-py3-none-any.whl is damaged",
+        ),
+        (("notes.txt".to_owned(), b"text".into()), "notes.txt is no wheel"),
+    ] {
+        let error = site.run(&["import", &sound, &save(&site, file)]).unwrap_err();
+        assert!(error.contains(reason), "{reason}: {error}");
+    }
+    assert_eq!(site.get("/pypi/simple/acme-tools/").status, 404);
+    let image = save(&site, ("image.tar.gz".to_owned(), tar_gz_of(&[("oci-layout", b"{}")])));
+    assert!(site.run(&["import", &image]).unwrap_err().contains("decompress it first"));
+    let printed = site.run(&["import", &sound, "--keep", "30d", "--route", "pypi"]).unwrap();
+    assert!(printed.contains("kept until"), "{printed}");
+}
