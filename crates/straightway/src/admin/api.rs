@@ -1,24 +1,31 @@
-//! The routes of the admin listener.
+//! The table of the admin API: each path with its methods, the right that they need, and their handlers.
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, HeaderMap};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use serde_json::json;
+use straightway_artifacts::Requester;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
+use super::cluster::MemberChange;
 use super::history::StatsHistory;
 use super::messages::{AdminBody, answer_liveness, full_body, json_response, text_response};
+use super::pulse::with_keepalive;
+use super::rights::AdminRight;
 use super::table::StatsSnapshot;
 use super::{
-    artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
-    origin, prune, purge, regions, resolve, settings, ticker, top, verify, warm,
+    artifacts, bundles, cache_watch, catalogue, changes, cluster, dashboard, du, events, explain,
+    export, keeps, metrics, mirrors, objects, origin, prune, purge, regions, resolve, settings,
+    tags, ticker, top, verify, warm,
 };
+use crate::auth::GuardedAction;
 use crate::clock::now_ms;
 use crate::http::authorize::admin_requester;
 use crate::http::date;
@@ -28,73 +35,141 @@ use crate::state::NodeState;
 /// How long encoded statistics are reused.
 const STATS_CACHE_TTL: Duration = Duration::from_millis(250);
 
-const INDEX_TEXT: &str = "\
-straightway admin listener
+/// Builds [`RESOURCES`]. An endpoint is `METHODS, RIGHT => HANDLER;`, and the comment of a path is its text at `/api`.
+macro_rules! resources {
+    ($call:ident; $($(#[doc = $about:literal])* $path:literal { $($methods:ident, $right:ident => $handler:expr;)+ })*) => {
+        &[$(Resource {
+            path: $path,
+            about: &[$($about),*],
+            endpoints: &[$(Endpoint {
+                methods: Methods::$methods,
+                right: AdminRight::$right,
+                handler: |$call| Box::pin(async move { $handler }),
+            }),+],
+        }),*]
+    };
+}
 
-/                     the dashboard
-/metrics              statistics for Prometheus
-/health/live          200 while the process runs
-/health/ready         200 while the node takes requests; 503 while it starts or drains, has lost its cache file, or has no
-                      serve lease in its cluster
-/api/stats            statistics as JSON, or some of them in rkyv (Accept: application/rkyv)
-/api/history          the figures of the last day as JSON: ?range_s=
-/api/top              the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=, ?prefix=
-/api/regions          what the cache's regions hold
-/api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
-/api/artifacts        stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
-/api/changes          who has kept, imported, moved, removed or purged what: ?name=, ?exact=true, ?limit=
-/api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
-/api/catalogue        stored names, each with the sums of its versions: ?kind=, ?search=, ?sort=, ?offset=, ?limit=;
-                      .../version?name= has the holds, the licence and the task of one version
-/api/mirrors          the mirrors, with the setting that a client needs: ?host=
-/api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale;
-                      dry_run: true only names the kept artifacts that would be taken
-/api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
-/api/export           POST a JSON object with names: the answer is a bundle of these artifacts
-/api/prune            POST a JSON object with names, keep_last or unused_for_ms: plans the removal of old versions
-/api/tags             POST a JSON object with name and tag: points that branch or tag at a kept version
-/api/verify           POST a JSON object with names: checks and repairs their replicas; the answer is lines of JSON
-/api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
-/api/choices          POST says that models are complete with the files that they have; GET with ?name= lists the kept files of a branch
-/api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
-/api/leases           POST protects paths for five minutes while a client fetches them; DELETE with ?lease= ends that
-/api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
-/api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
-/events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
-/api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
-/api/confirm          POST accepts a restored or empty cache, or a new disk
-/api/listeners        the addresses of the data listeners
-/api/config           settings that can change at run time: GET, PATCH; POST has the node read all settings again
-";
-
-/// The paths of the monitoring listener. None of them changes anything or names stored content.
-const MONITOR_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
+#[expect(unused_variables, reason = "some handlers need nothing of the call")]
+static RESOURCES: &[Resource] = resources! {
+    call;
+    /// the dashboard
+    "/" { Read, Open => dashboard::file(call.request.uri().path()).ok_or_else(unknown_resource); }
+    "/api" { Read, Open => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", index_text().into())); }
+    /// statistics for Prometheus
+    "/metrics" { Read, Monitor => render_metrics(&call.node, call.headers()); }
+    /// 200 while the process runs
+    "/health/live" { Read, Monitor => Ok(answer_liveness()); }
+    /// 200 while the node takes requests; 503 while it starts or drains, has lost its cache file, or has no
+    /// serve lease in its cluster
+    "/health/ready" { Read, Monitor => answer_readiness(&call.node); }
+    /// statistics as JSON, or some of them in rkyv (Accept: application/rkyv)
+    "/api/stats" { Read, Open => answer_stats(&call.node, call.headers()); }
+    /// the figures of the last day as JSON: ?range_s=
+    "/api/history" { Read, Open => json_response(&call.history.answer(&call.node, call.query())?); }
+    /// the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=, ?prefix=
+    "/api/top" { Read, List => json_response(&top::answer(&call.node, call.query()).await?); }
+    /// what the cache's regions hold
+    "/api/regions" { Read, Open => json_response(&regions::current(&call.node)); }
+    /// stored objects as JSON: ?prefix=, ?limit=, ?cursor=
+    "/api/objects" { Read, Open => json_response(&objects::list(&call.node, call.query()).await?); }
+    /// stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
+    "/api/artifacts" {
+        Read, Open => json_response(&call.keep_open(artifacts::list(&call.node, call.query(), call.is_admin())).await?);
+        Delete, Purge => call.keep_open(artifacts::delete(&call.node, call.query(), &call.requester)).await;
+    }
+    /// who has kept, imported, moved, removed or purged what: ?name=, ?exact=true, ?limit=
+    "/api/changes" { Read, Open => json_response(&changes::answer(&call.node, call.query(), call.is_admin()).await?); }
+    /// what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
+    "/api/du" { Read, Open => json_response(&du::answer(&call.node, call.query()).await?); }
+    /// stored names, each with the sums of its versions: ?kind=, ?search=, ?sort=, ?offset=, ?limit=;
+    /// .../version?name= has the holds, the licence and the task of one version
+    "/api/catalogue" { Read, Open => json_response(&catalogue::names::answer(&call.node, call.query()).await?); }
+    "/api/catalogue/version" { Read, Open => json_response(&catalogue::version::answer(&call.node, call.headers(), call.query()).await?); }
+    /// the mirrors, with the setting that a client needs: ?host=
+    "/api/mirrors" { Read, Open => json_response(&mirrors::answer(&call.node, call.query())?); }
+    /// POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale;
+    /// dry_run: true only names the kept artifacts that would be taken
+    "/api/purge" { Post, Purge => purge::answer(&call.node, call.request, call.requester).await; }
+    /// POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
+    "/api/import" { Post, Import => bundles::import(&call.node, call.request, &call.requester).await; }
+    /// POST a JSON object with names: the answer is a bundle of these artifacts
+    "/api/export" { Post, Manage => export::answer(&call.node, call.request).await; }
+    /// POST a JSON object with names, keep_last or unused_for_ms: plans the removal of old versions
+    "/api/prune" { Post, Purge => prune::answer(&call.node, call.request, &call.requester).await; }
+    /// POST a JSON object with name and tag: points that branch or tag at a kept version
+    "/api/tags" { Post, Manage => tags::answer(&call.node, call.request, &call.requester).await; }
+    /// POST a JSON object with names: checks and repairs their replicas; the answer is lines of JSON
+    "/api/verify" { Post, Manage => verify::answer(&call.node, call.request).await; }
+    /// POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
+    "/api/warm" {
+        Read, Open => json_response(&json!({ "jobs": call.node.warm_jobs.list() }));
+        Post, Purge => warm::start(&call.node, call.request, call.requester).await;
+    }
+    /// POST says that models are complete with the files that they have; GET with ?name= lists the kept files of a branch
+    "/api/choices" {
+        Get, Purge => keeps::list_choices(&call.node, call.request).await;
+        Post, Purge => keeps::answer_choices(&call.node, call.request, &call.requester).await;
+    }
+    /// what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
+    "/api/keeps" {
+        Read, Open => json_response(&call.node.artifacts.keeps.list());
+        Post, Purge => keeps::create(&call.node, call.request, &call.requester).await;
+        Delete, Purge => keeps::release(&call.node, call.request, &call.requester).await;
+    }
+    /// POST protects paths for five minutes while a client fetches them; DELETE with ?lease= ends that
+    "/api/leases" { Any, Purge => keeps::answer_leases(&call.node, call.request, &call.requester).await; }
+    /// the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
+    "/api/resolve" { Read, Open => json_response(&resolve::answer(&call.node, call.query())?); }
+    /// why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
+    "/api/explain" { Read, Open => json_response(&explain::answer(&call.node, call.query()).await?); }
+    /// the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
+    "/events" { Get, Feed => events::answer(&call.node, call.request, call.peer); }
+    /// the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
+    "/api/cluster" { Read, Open => cluster::status(&call.node); }
+    "/api/cluster/ticket" { Change, Manage => cluster::issue_ticket(&call.node, call.request).await; }
+    "/api/cluster/add" { Change, Manage => cluster::change(&call.node, call.request, MemberChange::Add).await; }
+    "/api/cluster/remove" { Change, Manage => cluster::change(&call.node, call.request, MemberChange::Remove).await; }
+    "/api/cluster/transfer" { Change, Manage => cluster::change(&call.node, call.request, MemberChange::Transfer).await; }
+    /// POST accepts a restored or empty cache, or a new disk
+    "/api/confirm" { Post, Manage => json_response(&call.keep_open(call.node.artifacts.confirm()).await?); }
+    /// the addresses of the data listeners
+    "/api/listeners" { Read, Open => json_response(&call.node.addresses); }
+    /// settings that can change at run time: GET, PATCH; POST has the node read all settings again
+    "/api/config" {
+        Read, Open => json_response(&settings::current(&call.node));
+        Patch, Manage => settings::change(&call.node, call.request).await;
+        Post, Reload => settings::reload(&call.node).await;
+    }
+};
 
 /// The paths that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListenerScope {
     /// All paths.
     Admin,
-    /// Only the paths in [`MONITOR_PATHS`].
+    /// Only the paths with [`AdminRight::Monitor`].
     Monitor,
 }
 
 /// Handles a request to the admin or monitoring listener. Responds with 404 if the path is outside `scope`.
 pub(super) async fn answer(
-    node: &Arc<NodeState>,
-    history: &StatsHistory,
+    node: Arc<NodeState>,
+    history: Arc<StatsHistory>,
     scope: ListenerScope,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
 ) -> Response<AdminBody> {
-    let response = if scope == ListenerScope::Admin || MONITOR_PATHS.contains(&request.uri().path())
-    {
-        route(node, history, request, peer).boxed().await
-    } else {
-        Err(Problem::new(
-            StatusCode::NOT_FOUND,
-            "this listener has only /health/live, /health/ready and /metrics; use the admin listener",
-        ))
+    let requester = admin_requester(&node, request.headers(), peer);
+    let call = Call { node, history, scope, request, peer, requester };
+    let response = match call.admit().await {
+        Ok(endpoint) => (endpoint.handler)(call).await,
+        Err(refusal) => {
+            if call.endpoint().is_ok_and(|endpoint| endpoint.right == AdminRight::Import) {
+                bundles::linger(call.request.into_body());
+            }
+            Err(refusal)
+        }
     };
     let mut response =
         response.unwrap_or_else(|problem| problem.into_response::<Bytes>().map(full_body));
@@ -102,110 +177,134 @@ pub(super) async fn answer(
     response
 }
 
-async fn route(
-    node: &Arc<NodeState>,
-    history: &StatsHistory,
+struct Resource {
+    path: &'static str,
+    /// Its lines at `/api`, each with a leading space.
+    about: &'static [&'static str],
+    endpoints: &'static [Endpoint],
+}
+
+struct Endpoint {
+    methods: Methods,
+    right: AdminRight,
+    handler: fn(Call) -> BoxFuture<'static, Result<Response<AdminBody>, Problem>>,
+}
+
+/// The methods that an endpoint answers.
+#[derive(Clone, Copy)]
+enum Methods {
+    /// `GET` and `HEAD`.
+    Read,
+    Get,
+    Post,
+    Patch,
+    Delete,
+    /// All but `GET` and `HEAD`, although only `POST` is announced.
+    Change,
+    /// The handler refuses wrong methods, so the right is checked first.
+    Any,
+}
+
+impl Methods {
+    fn contains(self, method: &Method) -> bool {
+        match self {
+            Self::Read => matches!(*method, Method::GET | Method::HEAD),
+            Self::Change => !Self::Read.contains(method),
+            Self::Any => true,
+            Self::Get | Self::Post | Self::Patch | Self::Delete => method.as_str() == self.names(),
+        }
+    }
+
+    /// The text for the header `Allow`.
+    fn names(self) -> &'static str {
+        match self {
+            Self::Read => "GET, HEAD",
+            Self::Get => "GET",
+            Self::Post | Self::Change | Self::Any => "POST",
+            Self::Patch => "PATCH",
+            Self::Delete => "DELETE",
+        }
+    }
+}
+
+/// A request, with all that its handler may need.
+struct Call {
+    node: Arc<NodeState>,
+    history: Arc<StatsHistory>,
+    scope: ListenerScope,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Result<Response<AdminBody>, Problem> {
-    let path = request.uri().path();
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    if !is_read {
-        origin::check(node, request.headers(), peer)?;
-    }
-    let requester = admin_requester(node, request.headers(), peer);
-    match path {
-        "/events" => events::answer(node, request, peer),
-        "/api/artifacts" => artifacts::answer(node, request, &requester).await,
-        "/api/du" if is_read => {
-            json_response(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
-        }
-        "/api/mirrors" if is_read => {
-            json_response(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
-        }
-        "/api/changes" if is_read => {
-            let query = request.uri().query().unwrap_or_default();
-            json_response(&super::changes::answer(node, request.headers(), query).boxed().await?)
-        }
-        "/api/du" | "/api/mirrors" | "/api/changes" => Err(Problem::method("GET, HEAD")),
-        "/api/catalogue" | "/api/catalogue/version" => {
-            super::catalogue::answer(node, request).boxed().await
-        }
-        "/api/choices" if request.method() == Method::POST => {
-            super::keeps::answer_choices(node, request, &requester).await
-        }
-        "/api/choices" if request.method() == Method::GET => {
-            super::keeps::list_choices(node, request).await
-        }
-        "/api/choices" => Err(Problem::method("GET, POST")),
-        "/api/confirm" => super::confirm::answer(node, request).await,
-        "/api/keeps" => super::keeps::answer(node, request, &requester).await,
-        "/api/leases" => super::keeps::answer_leases(node, request, &requester).await,
-        "/api/purge" if request.method() == Method::POST => {
-            purge::answer(node, request, requester).await
-        }
-        "/api/import" if request.method() == Method::POST => {
-            bundles::import(node, request, &requester).boxed().await
-        }
-        "/api/export" if request.method() == Method::POST => {
-            super::export::answer(node, request).boxed().await
-        }
-        "/api/prune" if request.method() == Method::POST => {
-            prune::answer(node, request, &requester).boxed().await
-        }
-        "/api/tags" if request.method() == Method::POST => {
-            super::tags::answer(node, request, &requester).boxed().await
-        }
-        "/api/verify" if request.method() == Method::POST => {
-            verify::answer(node, request).boxed().await
-        }
-        "/api/purge" | "/api/prune" | "/api/import" | "/api/verify" | "/api/export"
-        | "/api/tags" => Err(Problem::method("POST")),
-        "/api/warm" => warm::answer(node, request, requester).await,
-        path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
-        "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
-        "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
-        "/api/listeners" if is_read => json_response(&node.addresses),
-        "/api/config" if !is_read => Err(Problem::method("GET, HEAD, PATCH, POST")),
-        "/api" | "/api/listeners" | "/api/regions" | "/metrics" | "/health/live"
-        | "/health/ready" | "/api/stats" | "/api/objects" | "/api/history" | "/api/resolve"
-        | "/api/top" | "/api/explain"
-            if !is_read =>
-        {
-            Err(Problem::method("GET, HEAD"))
-        }
-        "/api" => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", INDEX_TEXT.into())),
-        "/api/explain" => {
-            json_response(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
-        }
-        "/api/top" => json_response(
-            &top::answer(node, request.headers(), request.uri().query().unwrap_or_default())
-                .await?,
-        ),
-        "/api/regions" => json_response(&regions::current(node)),
-        "/metrics" => render_metrics(node, request.headers()),
-        "/health/live" => Ok(answer_liveness()),
-        "/health/ready" => answer_readiness(node),
-        "/api/stats" => answer_stats(node, request.headers()),
-        "/api/objects" => {
-            json_response(&objects::list(node, request.uri().query().unwrap_or_default()).await?)
-        }
-        "/api/resolve" => {
-            json_response(&resolve::answer(node, request.uri().query().unwrap_or_default())?)
-        }
-        "/api/history" => {
-            json_response(&history.answer(node, request.uri().query().unwrap_or_default())?)
-        }
-        "/api/config" => json_response(&settings::current(node)),
-        other => match dashboard::file(other) {
-            Some(file) if is_read => Ok(file),
-            Some(_) => Err(Problem::method("GET, HEAD")),
-            None => Err(Problem::new(
+    requester: Requester,
+}
+
+impl Call {
+    /// Returns the request's endpoint, if the client may use it.
+    async fn admit(&self) -> Result<&'static Endpoint, Problem> {
+        let is_monitored = |resource: &Resource| {
+            resource.endpoints.iter().all(|endpoint| endpoint.right == AdminRight::Monitor)
+        };
+        if self.scope == ListenerScope::Monitor && !self.resource().is_some_and(is_monitored) {
+            return Err(Problem::new(
                 StatusCode::NOT_FOUND,
-                "there is no such resource; /api lists what there is",
-            )),
-        },
+                "this listener has only /health/live, /health/ready and /metrics; use the admin listener",
+            ));
+        }
+        if Methods::Change.contains(self.request.method()) {
+            origin::check(&self.node, self.headers(), self.peer)?;
+        }
+        let endpoint = self.endpoint()?;
+        endpoint.right.check(&self.node, self.headers(), self.peer).await?;
+        Ok(endpoint)
     }
+
+    /// All files of the dashboard belong to the resource `/`.
+    fn resource(&self) -> Option<&'static Resource> {
+        let find = |path: &str| RESOURCES.iter().find(|resource| resource.path == path);
+        let path = self.request.uri().path();
+        find(path).or_else(|| dashboard::file(path).and_then(|_| find("/")))
+    }
+
+    fn endpoint(&self) -> Result<&'static Endpoint, Problem> {
+        let endpoints = self.resource().ok_or_else(unknown_resource)?.endpoints;
+        let method = self.request.method();
+        endpoints.iter().find(|endpoint| endpoint.methods.contains(method)).ok_or_else(|| {
+            let names: Vec<_> = endpoints.iter().map(|endpoint| endpoint.methods.names()).collect();
+            Problem::method_among(&names.join(", "))
+        })
+    }
+
+    fn headers(&self) -> &HeaderMap {
+        self.request.headers()
+    }
+
+    fn query(&self) -> &str {
+        self.request.uri().query().unwrap_or_default()
+    }
+
+    /// Only admins see the identities of clients, as in the live request feed.
+    fn is_admin(&self) -> bool {
+        self.node.tokens.authorize(self.headers(), GuardedAction::Manage).is_ok()
+    }
+
+    /// Runs `work`, and does not let the connection count as idle meanwhile.
+    fn keep_open<'a, T: Send + 'a>(
+        &'a self,
+        work: impl Future<Output = T> + Send + 'a,
+    ) -> BoxFuture<'a, T> {
+        Box::pin(with_keepalive(self.request.extensions(), work))
+    }
+}
+
+fn unknown_resource() -> Problem {
+    Problem::new(StatusCode::NOT_FOUND, "there is no such resource; /api lists what there is")
+}
+
+fn index_text() -> String {
+    let lines = RESOURCES.iter().flat_map(|resource| {
+        let labels = std::iter::once(resource.path).chain(std::iter::repeat(""));
+        labels.zip(resource.about).map(|(label, line)| format!("{label:21}{line}\n"))
+    });
+    std::iter::once("straightway admin listener\n\n".to_owned()).chain(lines).collect()
 }
 
 /// Handles `/health/ready`: success if the node takes requests, or else the reason why not.

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use http::{HeaderMap, Method, Request, Response};
-use hyper::body::Incoming;
+use http::Response;
 use straightway_artifacts::Requester;
 use straightway_artifacts::commands::KeptNames;
 use straightway_artifacts::inventory::Artifact;
@@ -15,12 +14,9 @@ use straightway_proxy::usage::{
 };
 
 use super::messages::{AdminBody, json_response};
-use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
-use crate::auth::GuardedAction;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::http::purge::preview_document;
 use crate::objects::MissingMember;
@@ -31,35 +27,15 @@ const DEFAULT_LIMIT: usize = 1000;
 /// Maximum number of rows in a response. A row takes about 500 bytes.
 pub(crate) const MAX_LIMIT: usize = 100_000;
 
-pub(super) async fn answer(
-    node: &Arc<NodeState>,
-    request: Request<Incoming>,
-    requester: &Requester,
-) -> Result<Response<AdminBody>, Problem> {
-    let (parts, _) = request.into_parts();
-    let query = parts.uri.query().unwrap_or_default();
-    match parts.method {
-        Method::GET | Method::HEAD => json_response(
-            &with_keepalive(&parts.extensions, Box::pin(list(node, &parts.headers, query))).await?,
-        ),
-        Method::DELETE => {
-            with_keepalive(
-                &parts.extensions,
-                Box::pin(delete(node, &parts.headers, query, requester)),
-            )
-            .await
-        }
-        _ => Err(Problem::method("GET, HEAD, DELETE")),
-    }
-}
-
-async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<ArtifactList, Problem> {
+pub(super) async fn list(
+    node: &NodeState,
+    query: &str,
+    shows_clients: bool,
+) -> Result<ArtifactList, Problem> {
     let mut raw_name = String::new();
     let mut search = String::new();
     let mut limit = DEFAULT_LIMIT;
     let mut includes_files = false;
-    // Only admins may see client identities, as in the live request feed.
-    let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     for parameter in parameters(query) {
         match parameter? {
             ("name", value) => raw_name = value,
@@ -128,13 +104,11 @@ fn matches_search(artifact: &Artifact, search: &str) -> bool {
         || artifact.versioned_name().to_string().to_lowercase() == search
 }
 
-async fn delete(
+pub(super) async fn delete(
     node: &Arc<NodeState>,
-    headers: &HeaderMap,
     query: &str,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, headers, GuardedAction::Purge)?;
     let mut raw_name = String::new();
     let mut is_beginning = false;
     let mut soft = false;

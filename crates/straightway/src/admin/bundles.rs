@@ -27,8 +27,6 @@ use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
 use crate::artifacts::import_messages::{BundlePart, IDLE_TIMEOUT};
 use crate::artifacts::stock::OfflineSnapshot;
-use crate::auth::GuardedAction;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::warm::{minutes_warning, parse_keep_time};
@@ -80,11 +78,16 @@ pub(super) async fn import(
     let (head, mut body) = request.into_parts();
     let response =
         with_keepalive(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
+    linger(body);
+    response
+}
+
+/// Reads and drops the rest of a bundle, for up to [`LINGER_TIMEOUT`].
+pub(super) fn linger(mut body: Incoming) {
     tokio::spawn(timeout(
         LINGER_TIMEOUT,
         async move { while let Some(Ok(_)) = body.frame().await {} },
     ));
-    response
 }
 
 async fn store(
@@ -289,13 +292,11 @@ fn format_versions(versions: &BTreeSet<String>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Checks that an import or export may start, and acquires a concurrency permit. Both require admin rights, because an import publishes
-/// content to all readers of a mirror, and an export reveals content cached for any user.
+/// Checks that an import or export may start, and acquires a concurrency permit.
 pub(super) fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
-    authorize(node, &head.headers, GuardedAction::Manage)?;
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxy().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
     let busy_error = |_| Problem::busy("too many imports and exports are running; try again later");

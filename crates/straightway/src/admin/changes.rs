@@ -1,10 +1,8 @@
 //! `GET /api/changes?name=&exact=&limit=&clients=`: who has kept, imported, moved, removed or purged what.
-use http::HeaderMap;
 use straightway_artifacts::history::{ChangeList, HistoryRequest};
 use tokio::sync::Semaphore;
 
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
-use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -16,11 +14,9 @@ static READER_PERMITS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn answer(
     node: &NodeState,
-    headers: &HeaderMap,
     query: &str,
+    shows_clients: bool,
 ) -> Result<ChangeList, Problem> {
-    // Only admins may see client identities, as in `/api/artifacts`.
-    let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     let mut request =
         HistoryRequest { limit: DEFAULT_LIMIT, shows_clients, ..HistoryRequest::default() };
     for parameter in parameters(query) {

@@ -2,10 +2,9 @@
 //!
 //! `POST /api/cluster/ticket` takes `{"lifetime_s": 900, "role": "voter"}`, and `/add`, `/remove` and `/transfer` take `{"id": 3}`. A node
 //! outside a cluster answers these with 404, and `GET /api/cluster` with `{"members": []}`.
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::json;
@@ -13,7 +12,6 @@ use straightway_cluster::{Cluster, JoinRole};
 
 use super::messages::{AdminBody, json_response, read_json};
 use super::pulse::with_keepalive;
-use crate::http::authorize::require_admin_token;
 use crate::http::problem::Problem;
 use crate::objects::ObjectError;
 use crate::state::NodeState;
@@ -43,60 +41,51 @@ struct MemberIdRequest {
     id: u64,
 }
 
-/// Handles all requests under `/api/cluster`.
-pub(super) async fn answer(
-    node: &Arc<NodeState>,
-    request: Request<Incoming>,
-) -> Result<Response<AdminBody>, Problem> {
-    let action = request.uri().path().trim_start_matches("/api/cluster").to_owned();
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    match (action.as_str(), is_read) {
-        ("", true) => match node.cluster() {
-            Some(cluster) => json_response(&cluster.status()),
-            None => json_response(&json!({ "node": null, "leader": null, "members": [] })),
-        },
-        ("", false) => Err(Problem::method("GET, HEAD")),
-        ("/ticket" | "/add" | "/remove" | "/transfer", true) => Err(Problem::method("POST")),
-        ("/ticket", false) => {
-            let cluster = authorized_cluster(node, &request)?;
-            issue_ticket(cluster, read_json(request).await?).await
-        }
-        ("/add" | "/remove" | "/transfer", false) => {
-            let cluster = authorized_cluster(node, &request)?;
-            let extensions = request.extensions().clone();
-            let MemberIdRequest { id } = read_json(request).await?;
-            let result = match action.as_str() {
-                "/add" => cluster.add(id).await,
-                "/remove" => {
-                    with_keepalive(&extensions, node.artifacts.keeps.drain(id)).await?;
-                    cluster.remove_member(id).await
-                }
-                _ => cluster.transfer(id).await,
-            };
-            result.map_err(ObjectError::from)?;
-            json_response(&cluster.status())
-        }
-        _ => Err(Problem::new(
-            StatusCode::NOT_FOUND,
-            "there is no such resource; /api lists what there is",
-        )),
+/// What a request does with a member.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum MemberChange {
+    Add,
+    Remove,
+    /// Makes it the leader.
+    Transfer,
+}
+
+/// Handles `GET /api/cluster`.
+pub(super) fn status(node: &NodeState) -> Result<Response<AdminBody>, Problem> {
+    match node.cluster() {
+        Some(cluster) => json_response(&cluster.status()),
+        None => json_response(&json!({ "node": null, "leader": null, "members": [] })),
     }
 }
 
-/// Checks the request's token and returns the cluster. Fails with 404 if the node is not in a cluster.
-fn authorized_cluster<'a>(
-    node: &'a NodeState,
-    request: &Request<Incoming>,
-) -> Result<&'a Cluster, Problem> {
-    require_admin_token(node, request.headers())?;
-    let detail = "this node is in no cluster; start it with --cluster, or with --join TICKET";
-    node.cluster().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, detail))
+/// Handles `POST /api/cluster/add`, `/remove` and `/transfer`.
+pub(super) async fn change(
+    node: &NodeState,
+    request: Request<Incoming>,
+    member_change: MemberChange,
+) -> Result<Response<AdminBody>, Problem> {
+    let cluster = cluster_of(node)?;
+    let extensions = request.extensions().clone();
+    let MemberIdRequest { id } = read_json(request).await?;
+    let result = match member_change {
+        MemberChange::Add => cluster.add(id).await,
+        MemberChange::Remove => {
+            with_keepalive(&extensions, node.artifacts.keeps.drain(id)).await?;
+            cluster.remove_member(id).await
+        }
+        MemberChange::Transfer => cluster.transfer(id).await,
+    };
+    result.map_err(ObjectError::from)?;
+    json_response(&cluster.status())
 }
 
-async fn issue_ticket(
-    cluster: &Cluster,
-    request: IssueTicketRequest,
+/// Handles `POST /api/cluster/ticket`.
+pub(super) async fn issue_ticket(
+    node: &NodeState,
+    request: Request<Incoming>,
 ) -> Result<Response<AdminBody>, Problem> {
+    let cluster = cluster_of(node)?;
+    let request: IssueTicketRequest = read_json(request).await?;
     let lifetime = request.lifetime_s.map_or(DEFAULT_TICKET_LIFETIME, Duration::from_secs);
     if lifetime > MAX_TICKET_LIFETIME {
         let detail =
@@ -109,4 +98,9 @@ async fn issue_ticket(
     };
     let ticket = cluster.ticket(lifetime, role).await.map_err(ObjectError::from)?;
     json_response(&json!({ "ticket": ticket.to_string(), "expires_ms": ticket.expires_ms }))
+}
+
+fn cluster_of(node: &NodeState) -> Result<&Cluster, Problem> {
+    let detail = "this node is in no cluster; start it with --cluster, or with --join TICKET";
+    node.cluster().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, detail))
 }

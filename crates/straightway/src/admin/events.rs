@@ -16,7 +16,7 @@ use http::header::{
     SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
     UPGRADE,
 };
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
@@ -29,7 +29,6 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::messages::{AdminBody, full_body};
-use super::origin;
 use super::pulse::ActivityCounter;
 use crate::auth::GuardedAction;
 use crate::boxed;
@@ -55,13 +54,10 @@ pub(super) fn answer(
     request: Request<Incoming>,
     peer: Option<IpAddr>,
 ) -> Result<Response<AdminBody>, Problem> {
-    if request.method() != Method::GET {
-        return Err(Problem::method("GET"));
-    }
     let headers = request.headers();
-    origin::check(node, headers, peer)?;
     let permit = node.tokens.feed_permit(headers, offered_tokens(headers));
-    if !is_allowed(node, headers, GuardedAction::List("/")) {
+    // A reload has revoked the token since its right was checked. Without a permit, the subscription would never end.
+    if permit.is_none() && node.tokens.has_any() {
         return Err(Problem::unauthorized());
     }
     let (subscription, mut request_filter) = from_query(request.uri().query().unwrap_or_default())
@@ -162,7 +158,7 @@ fn header_items<'a>(
 
 /// Checks the request's token, which may also be sent as a WebSocket subprotocol. If the node has any tokens, the feed requires a token,
 /// because events reveal object keys.
-fn is_allowed(node: &NodeState, headers: &HeaderMap, action: GuardedAction<'_>) -> bool {
+pub(super) fn is_allowed(node: &NodeState, headers: &HeaderMap, action: GuardedAction<'_>) -> bool {
     let has_valid_offer =
         offered_tokens(headers).any(|token| node.tokens.secret_allows(&token, action));
     has_valid_offer || node.tokens.authorize(headers, action).is_ok()

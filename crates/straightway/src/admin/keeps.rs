@@ -17,8 +17,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::messages::{AdminBody, json_response, read_json, read_json_up_to};
 use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
-use crate::auth::GuardedAction;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -35,44 +33,40 @@ const MAX_SHORT_BODY_PATHS: usize = 10_000;
 /// Timeout for acquiring a [`BODY_PERMITS`] permit and receiving the request body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(4);
 
-/// Handles `/api/keeps`, for all methods.
-pub(super) async fn answer(
+/// Handles `POST /api/keeps`.
+pub(super) async fn create(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    match *request.method() {
-        Method::GET | Method::HEAD => json_response(&node.artifacts.keeps.list()),
-        Method::POST => {
-            authorize(node, request.headers(), GuardedAction::Purge)?;
-            let token = member_token(node, request.headers());
-            let extensions = request.extensions().clone();
-            let (permit, keep_request) = read_paths::<KeepRequest>(request).await?;
-            let path_count: usize = keep_request.keeps.iter().map(|keep| keep.files.len()).sum();
-            let _permit = swap_permit_if_short(permit, path_count);
-            json_response(
-                &with_keepalive(&extensions, node.artifacts.keep(keep_request, token, requester))
-                    .await?,
-            )
+    let token = member_token(node, request.headers());
+    let extensions = request.extensions().clone();
+    let (permit, keep_request) = read_paths::<KeepRequest>(request).await?;
+    let path_count: usize = keep_request.keeps.iter().map(|keep| keep.files.len()).sum();
+    let _permit = swap_permit_if_short(permit, path_count);
+    json_response(
+        &with_keepalive(&extensions, node.artifacts.keep(keep_request, token, requester)).await?,
+    )
+}
+
+/// Handles `DELETE /api/keeps`.
+pub(super) async fn release(
+    node: &NodeState,
+    request: Request<Incoming>,
+    requester: &Requester,
+) -> Result<Response<AdminBody>, Problem> {
+    let mut name = None;
+    let mut lock_file = None;
+    for parameter in parameters(request.uri().query().unwrap_or_default()) {
+        match parameter? {
+            ("name", value) => name = Some(value),
+            ("lock", value) => lock_file = Some(value),
+            (other, _) => return Err(unknown_parameter(other, "name and lock")),
         }
-        Method::DELETE => {
-            authorize(node, request.headers(), GuardedAction::Purge)?;
-            let mut name = None;
-            let mut lock_file = None;
-            for parameter in parameters(request.uri().query().unwrap_or_default()) {
-                match parameter? {
-                    ("name", value) => name = Some(value),
-                    ("lock", value) => lock_file = Some(value),
-                    (other, _) => return Err(unknown_parameter(other, "name and lock")),
-                }
-            }
-            let name =
-                name.ok_or_else(|| bad_request("give the name or the path of a keep as ?name="))?;
-            let release = node.artifacts.keeps.release(&name, lock_file.as_deref(), requester);
-            json_response(&with_keepalive(request.extensions(), release).await?)
-        }
-        _ => Err(Problem::method("GET, HEAD, POST, DELETE")),
     }
+    let name = name.ok_or_else(|| bad_request("give the name or the path of a keep as ?name="))?;
+    let release = node.artifacts.keeps.release(&name, lock_file.as_deref(), requester);
+    json_response(&with_keepalive(request.extensions(), release).await?)
 }
 
 /// Handles `/api/leases`. A lease temporarily protects files from eviction. POST creates or renews a lease, and DELETE with `?lease=`
@@ -82,7 +76,6 @@ pub(super) async fn answer_leases(
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Purge)?;
     match *request.method() {
         Method::POST => {
             let extensions = request.extensions().clone();
@@ -130,7 +123,6 @@ pub(super) async fn list_choices(
     node: &NodeState,
     request: Request<Incoming>,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Purge)?;
     let mut query = ChoiceQuery::default();
     for parameter in parameters(request.uri().query().unwrap_or_default()) {
         match parameter? {
@@ -150,7 +142,6 @@ pub(super) async fn answer_choices(
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Purge)?;
     let extensions = request.extensions().clone();
     let ChoiceRequest { host, names } = read_json(request).await?;
     let parse_model = |name: &String| {

@@ -9,7 +9,6 @@ mod cache_watch;
 mod catalogue;
 mod changes;
 mod cluster;
-mod confirm;
 mod dashboard;
 mod data_folder;
 mod du;
@@ -32,6 +31,7 @@ pub(crate) mod purge;
 mod query;
 mod regions;
 mod resolve;
+mod rights;
 mod settings;
 mod starting;
 pub mod table;
@@ -182,7 +182,7 @@ async fn serve(
         request.extensions_mut().insert(service_pulse.clone());
         request.extensions_mut().insert(import_link::StopSignal(service_stop.clone()));
         request.extensions_mut().insert(mover.clone());
-        async move { Ok::<_, Infallible>(api::answer(&node, &history, scope, request, peer).await) }
+        async move { Ok::<_, Infallible>(api::answer(node, history, scope, request, peer).await) }
     });
     let connection = Builder::new()
         .timer(TokioTimer::new())

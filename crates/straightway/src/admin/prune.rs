@@ -6,8 +6,6 @@ use straightway_artifacts::Requester;
 use super::bundles::operator_of;
 use super::messages::{AdminBody, json_response, read_json};
 use super::pulse::with_keepalive;
-use crate::auth::GuardedAction;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -16,7 +14,6 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Purge)?;
     let extensions = request.extensions().clone();
     let operator = operator_of(node, request.headers());
     let prune_request = read_json(request).await?;

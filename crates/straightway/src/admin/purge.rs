@@ -15,8 +15,6 @@ use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
 use super::messages::{AdminBody, json_response, read_json};
-use crate::auth::GuardedAction;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::http::purge::{preview, preview_document, purge, soft_purge};
 use crate::state::NodeState;
@@ -41,7 +39,6 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     requester: Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Purge)?;
     let purge_request: PurgeRequestBody = read_json(request).await?;
     let soft = purge_request.soft;
     let is_dry_run = purge_request.dry_run;

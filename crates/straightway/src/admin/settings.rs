@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::ZeroCopyConfig;
 
 use super::messages::{AdminBody, json_response, read_json};
-use crate::http::authorize::require_admin_token;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::state::reload::ReloadError;
@@ -43,7 +42,6 @@ pub(super) async fn change(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
 ) -> Result<Response<AdminBody>, Problem> {
-    require_admin_token(node, request.headers())?;
     let change: SettingsPatch = read_json(request).await?;
     let manager = node.storage.zero_copy(None);
     let old_config = manager.config();
@@ -56,18 +54,8 @@ pub(super) async fn change(
     json_response(&current(node))
 }
 
-/// Handles `POST /api/config` by reloading the settings. The request body is ignored. An admin token that is on disk but not loaded yet is
-/// accepted too, because the operator may have overwritten the old token in the token file.
-pub(super) async fn reload(
-    node: &Arc<NodeState>,
-    request: Request<Incoming>,
-) -> Result<Response<AdminBody>, Problem> {
-    let (head, _) = request.into_parts();
-    if let Err(refusal) = require_admin_token(node, &head.headers)
-        && !node.reload_handle.is_admin_token_on_disk(&head.headers).await
-    {
-        return Err(refusal);
-    }
+/// Handles `POST /api/config` by reloading the settings.
+pub(super) async fn reload(node: &NodeState) -> Result<Response<AdminBody>, Problem> {
     match node.reload_handle.request_reload().await {
         Ok(report) => json_response(&report),
         Err(error @ ReloadError::Busy) => Err(Problem::busy(error.to_string())),

@@ -3,14 +3,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use http::HeaderMap;
 use serde_json::{Value, json};
 use straightway_proxy::{Routes, redacted};
 
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::filter::{MirrorPrefixes, NameFilter};
 use crate::artifacts::lookup::parse_name_unless_key;
-use crate::auth::GuardedAction;
 use crate::config::settings::HostHeader;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -21,16 +19,8 @@ const DEFAULT_LIMIT: usize = 20;
 
 type RankingFn = fn(&UrlCounts) -> u64;
 
-/// Handles `/api/top`. The response reveals requested URLs, including ones that are never cached. Like the event feed, it therefore
-/// requires a token if the node has any configured.
-pub(super) async fn answer(
-    node: &NodeState,
-    headers: &HeaderMap,
-    query: &str,
-) -> Result<Value, Problem> {
-    node.tokens
-        .authorize(headers, GuardedAction::List("/"))
-        .map_err(|_| Problem::unauthorized())?;
+/// Handles `/api/top`.
+pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let (measure, limit, prefix) = parse(query)?;
     let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let name = parse_name_unless_key(node, &prefix, true).await?;

@@ -15,9 +15,7 @@ use tokio::time::sleep;
 use super::messages::{AdminBody, read_json, text_response};
 use super::pulse::{ActivityCounter, with_keepalive};
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
-use crate::auth::GuardedAction;
 use crate::boxed;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -30,7 +28,6 @@ pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
 ) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Manage)?;
     let extensions = request.extensions().clone();
     let VerifyRequest { names } = read_json(request).await?;
     let busy_error = |_| Problem::busy("too many artifacts are being verified; try again later");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use http::header::HOST;
 use http::uri::Authority;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -17,10 +17,8 @@ use straightway_artifacts::warm::{
 use super::keeps::member_token;
 use super::messages::{AdminBody, json_response, read_json};
 use super::query::bad_request;
-use crate::auth::GuardedAction;
 use crate::config::settings::HostPattern;
 use crate::config::units::trim_space_and_bom;
-use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::http::warming::mirror_path;
 use crate::state::NodeState;
@@ -44,26 +42,12 @@ struct WarmRequest {
     keep: Option<String>,
 }
 
-pub(super) async fn answer(
+/// Handles `POST /api/warm`.
+pub(super) async fn start(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    match *request.method() {
-        Method::GET | Method::HEAD => {
-            json_response(&serde_json::json!({ "jobs": node.warm_jobs.list() }))
-        }
-        Method::POST => start(node, request, requester).await,
-        _ => Err(Problem::method("GET, HEAD, POST")),
-    }
-}
-
-async fn start(
-    node: &Arc<NodeState>,
-    request: Request<Incoming>,
-    requester: Requester,
-) -> Result<Response<AdminBody>, Problem> {
-    authorize(node, request.headers(), GuardedAction::Purge)?;
     let token = member_token(node, request.headers());
     let fallback_host = default_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;

@@ -148,11 +148,6 @@ pub(super) fn may_show(node: &NodeState, headers: &HeaderMap, key: &str) -> bool
         && (key.ends_with('/') || authorize_list(node, headers, key).is_ok())
 }
 
-/// Checks that the request has a token that may administer the node.
-pub(crate) fn require_admin_token(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
-    authorize(node, headers, GuardedAction::Manage)
-}
-
 /// Whether a browser sent the request from a web page that is neither allowed by `--allow-origin` nor served by this node.
 ///
 /// Browsers send `Origin` with every state-changing request. A matching `Origin` and `Host` is not enough, because DNS rebinding can point

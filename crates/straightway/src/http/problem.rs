@@ -93,8 +93,15 @@ impl Problem {
 
     /// Creates a 405 error that lists the methods in `allow`.
     pub fn method(allow: &'static str) -> Self {
-        Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"))
-            .with(ALLOW, HeaderValue::from_static(allow))
+        Self::method_among(allow)
+    }
+
+    /// Like [`Self::method`], for a list that is made at run time.
+    pub(crate) fn method_among(allow: &str) -> Self {
+        let mut problem =
+            Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"));
+        problem.extra_headers.extend(HeaderValue::from_str(allow).map(|value| (ALLOW, value)));
+        problem
     }
 
     /// Creates a 416 error for a range outside an object of `len` bytes (RFC 9110 §15.5.17).

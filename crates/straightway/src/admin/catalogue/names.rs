@@ -21,7 +21,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// One page of the response to `/api/catalogue`.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct CataloguePage {
+pub(in crate::admin) struct CataloguePage {
     names: Vec<CatalogueRow>,
     /// The number of matching artifact names, over all pages.
     total: usize,
@@ -41,7 +41,10 @@ enum SortOrder {
     State,
 }
 
-pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePage, Problem> {
+pub(in crate::admin) async fn answer(
+    node: &NodeState,
+    query: &str,
+) -> Result<CataloguePage, Problem> {
     let mut kind_filter = String::new();
     let mut search = String::new();
     let mut order = SortOrder::Name;

@@ -26,7 +26,7 @@ const CARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The response to `/api/catalogue/version`.
 #[derive(Debug, Serialize)]
-pub(super) struct VersionDetails {
+pub(in crate::admin) struct VersionDetails {
     holds: Vec<HoldSummary>,
     mirror: Option<ListedMirror>,
     card: Option<ModelCard>,
@@ -34,7 +34,7 @@ pub(super) struct VersionDetails {
     card_needs_token: bool,
 }
 
-pub(super) async fn answer(
+pub(in crate::admin) async fn answer(
     node: &NodeState,
     headers: &HeaderMap,
     query: &str,
