@@ -166,6 +166,12 @@ impl Tokens {
         self.rules.read().tokens_with_digest(&digest).next().map(|token| token.name.clone())
     }
 
+    /// Returns the highest access level that the request's token has for any path, if the node knows that token.
+    pub(crate) fn presented_access(&self, headers: &HeaderMap) -> Option<TokenAccess> {
+        let digest = digest(&credentials::extract_secret(headers)?);
+        self.rules.read().tokens_with_digest(&digest).map(|token| token.access).max()
+    }
+
     /// Returns the secrets of all tokens called `name`. Several tokens may share a name.
     pub(crate) fn secrets_named(&self, name: &str) -> Vec<Secret> {
         let rules = self.rules.read();

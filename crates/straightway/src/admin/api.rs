@@ -14,11 +14,12 @@ use straightway_artifacts::Requester;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
+use super::bundles::Importer;
 use super::cluster::MemberChange;
 use super::history::StatsHistory;
 use super::messages::{AdminBody, answer_liveness, full_body, json_response, text_response};
 use super::pulse::with_keepalive;
-use super::rights::AdminRight;
+use super::rights::{AdminRight, ListenerScope, require_token};
 use super::table::StatsSnapshot;
 use super::{
     artifacts, bundles, cache_watch, catalogue, changes, cluster, dashboard, du, events, explain,
@@ -92,7 +93,7 @@ static RESOURCES: &[Resource] = resources! {
     /// dry_run: true only names the kept artifacts that would be taken
     "/api/purge" { Post, Purge => purge::answer(&call.node, call.request, call.requester).await; }
     /// POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
-    "/api/import" { Post, Import => bundles::import(&call.node, call.request, &call.requester).await; }
+    "/api/import" { Post, Import => bundles::import(call.importer(), &call.node, call.request, &call.requester).await; }
     /// POST a JSON object with names: the answer is a bundle of these artifacts
     "/api/export" { Post, Manage => export::answer(&call.node, call.request).await; }
     /// POST a JSON object with names, keep_last or unused_for_ms: plans the removal of old versions
@@ -142,15 +143,6 @@ static RESOURCES: &[Resource] = resources! {
         Post, Reload => settings::reload(&call.node).await;
     }
 };
-
-/// The paths that a listener serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ListenerScope {
-    /// All paths.
-    Admin,
-    /// Only the paths with [`AdminRight::Monitor`].
-    Monitor,
-}
 
 /// Handles a request to the admin or monitoring listener. Responds with 404 if the path is outside `scope`.
 pub(super) async fn answer(
@@ -249,11 +241,15 @@ impl Call {
                 "this listener has only /health/live, /health/ready and /metrics; use the admin listener",
             ));
         }
+        if self.scope == ListenerScope::AdminTls {
+            let right = self.endpoint().ok().map(|endpoint| endpoint.right);
+            require_token(&self.node, self.headers(), right)?;
+        }
         if Methods::Change.contains(self.request.method()) {
             origin::check(&self.node, self.headers(), self.peer)?;
         }
         let endpoint = self.endpoint()?;
-        endpoint.right.check(&self.node, self.headers(), self.peer).await?;
+        endpoint.right.check(&self.node, self.scope, self.headers(), self.peer).await?;
         Ok(endpoint)
     }
 
@@ -284,6 +280,14 @@ impl Call {
     /// Only admins see the identities of clients, as in the live request feed.
     fn is_admin(&self) -> bool {
         self.node.tokens.authorize(self.headers(), GuardedAction::Manage).is_ok()
+    }
+
+    fn importer(&self) -> Importer {
+        match self.scope {
+            _ if !self.is_admin() => Importer::Writer(self.headers().clone()),
+            ListenerScope::AdminTls => Importer::RemoteAdmin,
+            ListenerScope::Admin | ListenerScope::Monitor => Importer::Admin,
+        }
     }
 
     /// Runs `work`, and does not let the connection count as idle meanwhile.

@@ -27,6 +27,8 @@ use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
 use crate::artifacts::import_messages::{BundlePart, IDLE_TIMEOUT};
 use crate::artifacts::stock::OfflineSnapshot;
+use crate::auth::GuardedAction;
+use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::warm::{minutes_warning, parse_keep_time};
@@ -37,10 +39,25 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
 static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
+/// An [`Importer::Writer`] needs one of these too, so that it cannot keep admins from their transfers.
+static WRITER_PERMITS: Semaphore = Semaphore::const_new(6);
 
 /// Maximum number of artifact versions listed in a message to the user.
 pub(super) const MAX_LISTED_VERSIONS: usize = 50;
 const NOT_KEPT_WARNING: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
+
+/// What an [`Importer::Writer`] learns about evictions, because it may not list other artifacts.
+const EVICTION_NOTICE: &str =
+    "the import may have evicted other artifacts; tell the node's operator, whose log names them";
+
+/// The sender of a bundle.
+pub(super) enum Importer {
+    /// An admin who may be on the node's machine, and so can seal hashes.
+    Admin,
+    RemoteAdmin,
+    /// A client that may import only reserved names, at the paths that the token in these headers may write.
+    Writer(HeaderMap),
+}
 
 /// An admitted import, which may outlive its request.
 struct ImportJob {
@@ -48,13 +65,14 @@ struct ImportJob {
     proxy: Arc<Proxy>,
     operator: BundleOperator,
     requester: Requester,
+    importer: Importer,
     mode: ImportMode,
     keep: Option<KeepDuration>,
     skips_missing: bool,
     purpose: ImportPurpose,
     is_dry_run: bool,
     unit_warning: Option<String>,
-    _permit: SemaphorePermit<'static>,
+    _permits: (SemaphorePermit<'static>, Option<SemaphorePermit<'static>>),
 }
 
 /// The response to an import.
@@ -71,13 +89,17 @@ struct ImportResponse {
 
 /// Handles `POST /api/import`.
 pub(super) async fn import(
+    importer: Importer,
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
     let (head, mut body) = request.into_parts();
-    let response =
-        with_keepalive(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
+    let response = with_keepalive(
+        &head.extensions,
+        Box::pin(store(importer, node, &head, &mut body, requester)),
+    )
+    .await;
     linger(body);
     response
 }
@@ -91,12 +113,15 @@ pub(super) fn linger(mut body: Incoming) {
 }
 
 async fn store(
+    importer: Importer,
     node: &Arc<NodeState>,
     head: &Parts,
     body: &mut Incoming,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
     let (proxy, mut operator, permit) = admit(node, head)?;
+    let writer_permit =
+        matches!(importer, Importer::Writer(_)).then(|| acquire(&WRITER_PERMITS)).transpose()?;
     let mut mode = ImportMode::Artifacts;
     let mut keep_time = None;
     let mut unit_warning = None;
@@ -121,7 +146,7 @@ async fn store(
             ("repair", _) => purpose = ImportPurpose::Repair,
             ("bad_files", _) if purpose == ImportPurpose::Repair => {}
             ("bad_files", _) => purpose = ImportPurpose::PublishRest,
-            ("seals", _) => has_seals = true,
+            ("seals", _) => has_seals = matches!(importer, Importer::Admin),
             ("head_bytes", value) => {
                 head_bytes =
                     Some(value.parse().map_err(|_| bad_request("head_bytes takes a number"))?);
@@ -154,13 +179,14 @@ async fn store(
         proxy: proxy.clone(),
         operator,
         requester: requester.clone(),
+        importer,
         mode,
         keep: keep_time,
         skips_missing,
         purpose,
         is_dry_run,
         unit_warning,
-        _permit: permit,
+        _permits: (permit, writer_permit),
     };
     if let Some(len) = head_bytes {
         return import_link::accept(head, has_seals, |link| {
@@ -184,10 +210,16 @@ async fn run_import(
 ) -> Result<ImportResponse, Problem> {
     let ImportJob { node, proxy, operator, requester, .. } = &job;
     let ImportJob { mode, keep, skips_missing, purpose, is_dry_run, .. } = job;
+    let may_write = |path: &str| match &job.importer {
+        Importer::Writer(headers) => authorize(node, headers, GuardedAction::Write(path)).is_ok(),
+        Importer::Admin | Importer::RemoteAdmin => true,
+    };
+    let is_writer = matches!(job.importer, Importer::Writer(_));
+    let rights = if is_writer { ImportRights::OwnNames(&may_write) } else { ImportRights::All };
     let request = ImportRequest {
         operator,
         requester,
-        rights: ImportRights::All,
+        rights,
         mode,
         keep,
         skips_missing,
@@ -214,6 +246,8 @@ async fn run_import(
         None => Ok(BTreeSet::new()),
     };
     let eviction_message = eviction_warning(&evicted).inspect(|text| tracing::warn!("{text}"));
+    let eviction_message =
+        eviction_message.map(|text| if is_writer { EVICTION_NOTICE.to_owned() } else { text });
     // Add the eviction warning to an error too, because even a failed import may have evicted other artifacts.
     let (report, keep_report) =
         import_result.map_err(Problem::from).map_err(|problem| match &eviction_message {
@@ -233,7 +267,8 @@ async fn run_import(
         .chain(job.unit_warning)
         .collect();
     let kept = keep_report.earliest_end();
-    Ok(ImportResponse { report, evicted: evicted.unwrap_or_default(), warnings, kept })
+    let evicted = evicted.ok().filter(|_| !is_writer).unwrap_or_default();
+    Ok(ImportResponse { report, evicted, warnings, kept })
 }
 
 fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String> {
@@ -299,9 +334,12 @@ pub(super) fn admit<'a>(
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxy().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
+    Ok((proxy, operator_of(node, &head.headers), acquire(&TRANSFER_PERMITS)?))
+}
+
+fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, Problem> {
     let busy_error = |_| Problem::busy("too many imports and exports are running; try again later");
-    let permit = TRANSFER_PERMITS.try_acquire().map_err(busy_error)?;
-    Ok((proxy, operator_of(node, &head.headers), permit))
+    permits.try_acquire().map_err(busy_error)
 }
 
 /// Builds the identity (host and token) with which an admin command reads stored files.

@@ -20,16 +20,14 @@ use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
-use hyper::upgrade::{OnUpgrade, Upgraded};
-use hyper_util::rt::TokioIo;
 use straightway_codec::event::{GapReason, Kind, Subscribe};
 use straightway_codec::ws::{accept_key, answer_deflate, check_key, tokens};
 use straightway_codec::{Agreed, Encoding, JSON_SUBPROTOCOL};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::messages::{AdminBody, full_body};
 use super::pulse::ActivityCounter;
+use super::upgraded;
 use crate::auth::GuardedAction;
 use crate::boxed;
 use crate::feed::{
@@ -165,7 +163,7 @@ pub(super) fn is_allowed(node: &NodeState, headers: &HeaderMap, action: GuardedA
 }
 
 /// Returns the bearer tokens that the client sent as WebSocket subprotocols.
-fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
+pub(super) fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
     let decoded_tokens: Vec<Vec<u8>> = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter_map(|offer| offer.strip_prefix(BEARER_SUBPROTOCOL))
         .filter_map(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok())
@@ -237,8 +235,9 @@ fn upgrade(
         response_headers.insert(LAST_EVENT_ID, position);
     }
     let deflate = deflate.is_some();
+    let send_timeout = source.node.limits().send_timeout;
     boxed::spawn(async move {
-        match take_upgraded_socket(on_upgrade).await {
+        match upgraded::into_socket(on_upgrade, send_timeout).await {
             Ok((stream, unread_bytes)) => {
                 let subscriber = Subscriber {
                     stream,
@@ -255,17 +254,6 @@ fn upgrade(
         }
     });
     Ok(response)
-}
-
-/// Takes an upgraded connection from hyper. Returns its socket, and the bytes that were read after the request.
-pub(super) async fn take_upgraded_socket(
-    on_upgrade: OnUpgrade,
-) -> Result<(std::net::TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    let upgraded: Upgraded = on_upgrade.await?;
-    let parts = upgraded
-        .downcast::<TokioIo<TcpStream>>()
-        .map_err(|_| "the connection is no bare socket")?;
-    Ok((parts.io.into_inner().into_std()?, parts.read_buf))
 }
 
 /// Starts a response of server-sent events. In each event, `id` is `EPOCH-OFFSET`, `event` is the kind, and `data` is the JSON.

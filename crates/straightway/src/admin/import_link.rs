@@ -17,14 +17,12 @@ use straightway_proxy::transfer::{TransferError, TransferStream};
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter,
 };
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::events::take_upgraded_socket;
 use super::messages::{AdminBody, full_body};
+use super::upgraded::{self, UpgradedWriter};
 use crate::artifacts::import_messages::{
     BundlePart, IDLE_TIMEOUT, IMPORT_PROTOCOL, ImportMessage, PIECE_BYTES,
 };
@@ -135,9 +133,7 @@ async fn serve<R: Serialize>(
     reads: mpsc::Receiver<PieceRead>,
     import: BoxFuture<'static, Result<R, Problem>>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let (socket, _) = take_upgraded_socket(upgrade).await?;
-    socket.set_nodelay(true)?;
-    let (input, mut output) = TcpStream::from_std(socket)?.into_split();
+    let (input, mut output) = upgraded::into_halves(upgrade).await?;
     let (asked, unanswered) = mpsc::channel(MAX_QUEUED_READS);
     let mut receiver = JoinSet::new();
     receiver.spawn(receive_pieces(input, unanswered));
@@ -153,6 +149,7 @@ async fn serve<R: Serialize>(
         ImportMessage::Done,
     ))?;
     timeout(IDLE_TIMEOUT, output.write_all(&last_line)).await??;
+    timeout(IDLE_TIMEOUT, output.flush()).await??;
     // The command closes first, because closing a connection with unread pieces could make it lose that line.
     drop(timeout(IDLE_TIMEOUT, receiver.join_next()).await);
     Ok(())
@@ -160,7 +157,7 @@ async fn serve<R: Serialize>(
 
 /// Sends `reads` to the command and passes them on to `asked`, until the import has ended.
 async fn send_reads(
-    output: &mut OwnedWriteHalf,
+    output: &mut UpgradedWriter,
     mut reads: mpsc::Receiver<PieceRead>,
     asked: mpsc::Sender<PieceRead>,
 ) -> io::Result<()> {

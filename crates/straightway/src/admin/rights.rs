@@ -1,13 +1,26 @@
 //! [`AdminRight`]: what a request to the admin API must show. The table in `api.rs` names one for each endpoint.
 use std::net::IpAddr;
 
-use http::HeaderMap;
+use http::header::{AUTHORIZATION, CONNECTION};
+use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::{events, origin};
 use crate::auth::GuardedAction;
+use crate::config::settings::TokenAccess;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
+
+/// The listeners that serve the admin API, or a part of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ListenerScope {
+    /// All paths.
+    Admin,
+    /// All paths, for other machines. Each request must also pass [`require_token`].
+    AdminTls,
+    /// Only the paths with [`AdminRight::Monitor`].
+    Monitor,
+}
 
 /// The right that an endpoint needs. On a node without tokens, every client has all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +39,7 @@ pub(super) enum AdminRight {
     Manage,
     /// An admin token, even one that is not loaded yet, because the operator may have overwritten the old one in its file.
     Reload,
-    /// An admin token.
+    /// An admin token. With TLS also a token that may write, which the import limits to reserved names below its paths.
     Import,
 }
 
@@ -35,6 +48,7 @@ impl AdminRight {
     pub(super) async fn check(
         self,
         node: &NodeState,
+        scope: ListenerScope,
         headers: &HeaderMap,
         peer: Option<IpAddr>,
     ) -> Result<(), Problem> {
@@ -51,11 +65,44 @@ impl AdminRight {
                     .ok_or_else(Problem::unauthorized)
             }
             Self::Purge => authorize(node, headers, GuardedAction::Purge),
+            Self::Import if scope == ListenerScope::AdminTls => {
+                require_token(node, headers, Some(self))
+            }
             Self::Manage | Self::Import => authorize(node, headers, GuardedAction::Manage),
             Self::Reload => match authorize(node, headers, GuardedAction::Manage) {
                 Err(_) if node.reload_handle.is_admin_token_on_disk(headers).await => Ok(()),
                 outcome => outcome,
             },
+        }
+    }
+}
+
+/// The first check of the TLS listener, where nothing is open. It needs an admin token for all but an import. `right` is `None` if the
+/// request matches no endpoint.
+pub(super) fn require_token(
+    node: &NodeState,
+    headers: &HeaderMap,
+    right: Option<AdminRight>,
+) -> Result<(), Problem> {
+    let is_admin = |secret: Vec<u8>| node.tokens.secret_allows(&secret, GuardedAction::Manage);
+    match (node.tokens.presented_access(headers), right) {
+        (Some(TokenAccess::Admin), _) | (Some(TokenAccess::Write), Some(AdminRight::Import)) => {
+            Ok(())
+        }
+        (_, Some(AdminRight::Feed)) if events::offered_tokens(headers).any(is_admin) => Ok(()),
+        (Some(_), _) => Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "this needs an admin token; at this listener, a token that may write can only import the names of own_names",
+        )),
+        // The challenge `Basic` lets a browser open the dashboard. A stranger must not keep one of the listener's connections.
+        (None, _) => {
+            let problem =
+                Problem::login_required().with(CONNECTION, HeaderValue::from_static("close"));
+            Err(if headers.contains_key(AUTHORIZATION) {
+                problem.for_wrong_token()
+            } else {
+                problem
+            })
         }
     }
 }

@@ -55,6 +55,12 @@ pub(super) async fn parse_name_unless_key(
         .await
     {
         Ok(response) => serde_json::from_str(&response.text(1 << 20).await)?,
+        // The listener with TLS refuses the token, which says nothing about the input.
+        Err(error @ ClientError::Refused { status, .. })
+            if matches!(status.as_u16(), 401 | 403) =>
+        {
+            return Err(error.into());
+        }
         // An older node rejects this query, so treat the input as an object key.
         Err(ClientError::Refused { .. }) => return Ok(None),
         // The admin listener is unavailable. Treat the input as an object key, because keys need only the data listener.

@@ -41,8 +41,8 @@ const FLAG_GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Listeners and connections",
-        "listen listen-plain admin monitor s3 tls-cert tls-key http2 host public-url workers max-connections header-timeout send-timeout \
-         idle-timeout drain-timeout",
+        "listen listen-plain admin admin-tls monitor s3 tls-cert tls-key http2 host public-url workers max-connections header-timeout \
+         send-timeout idle-timeout drain-timeout",
     ),
     (
         "The cache",

@@ -1,18 +1,22 @@
 //! Which node a command talks to, and with which token.
 use std::path::PathBuf;
 
+use http::{HeaderMap, Method};
 use tokio::net::TcpStream;
 
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::typed_path::clean_path;
-use crate::client::{Client, admin_url_of};
+use crate::client::{Client, ClientError, address_of, admin_url_of, authority_of, is_https};
 use crate::config::options::{ConfigError, read_token};
 use crate::config::settings::Secret;
 
 /// The default address of a node's admin listener.
 const DEFAULT_ADMIN: &str = "127.0.0.1:8081";
 const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
+const ADMIN_ADVICE: &str = "other machines reach the admin API only if the node has a setting such as admin_tls = \":8444\", with a \
+                            certificate and a token; name that listener with --admin-url https://HOST:8444";
+const DATA_ADVICE: &str = "this command also needs the node's data listener; name it with --url";
 
 /// Creates a data listener client for a command that modifies objects.
 pub(super) fn data_client(
@@ -20,7 +24,7 @@ pub(super) fn data_client(
     token_file: Option<&PathBuf>,
 ) -> Result<Client, CommandFailure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
-    build_client(global, &global.url, token)
+    Ok(build_client(global, &global.url, token)?.with_connect_advice(data_advice(global)))
 }
 
 /// Creates a data listener client for a read-only command.
@@ -29,7 +33,8 @@ pub(super) fn data_read_client(
     token_file: Option<&PathBuf>,
 ) -> Result<Client, CommandFailure> {
     let token = load_read_token(token_file)?;
-    Ok(build_client(global, &global.url, token)?.keep_token_back())
+    let client = build_client(global, &global.url, token)?;
+    Ok(client.with_connect_advice(data_advice(global)).keep_token_back())
 }
 
 /// Creates an admin listener client for a command that makes changes.
@@ -38,8 +43,7 @@ pub(super) async fn admin_client(
     token_file: Option<&PathBuf>,
 ) -> Result<Client, CommandFailure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
-    let url = admin_url(global, DEFAULT_ADMIN).await;
-    build_client(global, &url, token)
+    Box::pin(build_admin_client(global, token)).await
 }
 
 /// Creates an admin listener client for a read-only command.
@@ -48,8 +52,57 @@ pub(super) async fn admin_read_client(
     token_file: Option<&PathBuf>,
 ) -> Result<Client, CommandFailure> {
     let token = load_read_token(token_file)?;
-    let url = admin_url(global, DEFAULT_ADMIN).await;
-    Ok(build_client(global, &url, token)?.keep_token_back())
+    Ok(Box::pin(build_admin_client(global, token)).await?.keep_token_back())
+}
+
+/// Creates a client for the admin listener. If that may be the one of `admin_tls` although its URL has no `https`, a request without the
+/// token finds out first, so that the token does not travel in plain text to a listener with TLS.
+async fn build_admin_client(
+    global: &GlobalOptions,
+    token: Option<Secret>,
+) -> Result<Client, CommandFailure> {
+    let mut url = admin_url(global, DEFAULT_ADMIN).await;
+    let is_derived_from_https = global.admin_url.is_none() && is_https(&global.url);
+    let is_configured = matches!(&global.local, Some(Ok(node)) if node.listens_at(&url));
+    if is_configured || is_on_loopback(&url) && !is_derived_from_https && !is_https(&url) {
+        return build_client(global, &url, token);
+    }
+    if !is_https(&url) {
+        let has_scheme = global.admin_url.as_ref().is_some_and(|url| url.contains("://"));
+        let https_url = format!("https://{}", authority_of(&url).unwrap_or_default());
+        let probe = Client::new(&url, None, None)?.with_connect_advice(Some(ADMIN_ADVICE));
+        match probe.send(Method::GET, "/health/live", HeaderMap::new(), None).await {
+            Err(ClientError::Broken { .. }) if has_scheme => {
+                let reason =
+                    format!("{url} does not answer plain HTTP; try --admin-url {https_url}");
+                return Err(CommandFailure::Error(reason.into()));
+            }
+            Err(ClientError::Broken { .. }) => url = https_url,
+            // The listener that comes up meanwhile may be one with TLS.
+            Err(ClientError::Connect { .. }) if is_derived_from_https => url = https_url,
+            Ok(_) if is_derived_from_https && token.is_some() && !is_on_loopback(&url) => {
+                if !global.quiet {
+                    eprintln!(
+                        "warning: {url} has no TLS, so the network can read the token; set admin_tls at the node"
+                    );
+                }
+            }
+            Ok(_) | Err(ClientError::Connect { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(build_client(global, &url, token)?.with_connect_advice(Some(ADMIN_ADVICE)))
+}
+
+/// Advice for a user who has named only the admin listener of another machine.
+fn data_advice(global: &GlobalOptions) -> Option<&'static str> {
+    let has_tls_admin = global.admin_url.as_deref().is_some_and(is_https);
+    (has_tls_admin && !is_https(&global.url) && is_on_loopback(&global.url)).then_some(DATA_ADVICE)
+}
+
+fn is_on_loopback(url: &str) -> bool {
+    address_of(url)
+        .is_some_and(|address| address.ip().is_loopback() || address.ip().is_unspecified())
 }
 
 /// Creates a client for `url`. If `token` is `None` and `url` points to the node in the local configuration file, uses that file's token.

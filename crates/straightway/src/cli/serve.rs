@@ -279,6 +279,9 @@ fn print_startup_summary(
         writeln!(out, "listening s3 {scheme}://{address}")?;
     }
     writeln!(out, "listening admin http://{}", ready.admin)?;
+    if let Some(address) = ready.admin_tls {
+        writeln!(out, "listening admin-tls https://{address}")?;
+    }
     if let Some(address) = ready.monitor {
         writeln!(out, "listening monitor http://{address}")?;
     }

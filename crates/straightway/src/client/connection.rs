@@ -123,6 +123,8 @@ pub struct Client {
     tls: Option<Arc<rustls::ClientConfig>>,
     /// A note for error messages that says where the node's address and the token were configured.
     error_note: Option<Arc<str>>,
+    /// What to do if nothing takes the connection.
+    connect_advice: Option<&'static str>,
 }
 
 /// The characters to percent-encode in a path: all except `/` and the unreserved characters of RFC 3986.
@@ -152,6 +154,11 @@ impl Client {
     /// Sets a note that is appended to connection, TLS and authentication errors.
     pub(crate) fn with_note(self, note: Option<&str>) -> Self {
         Self { error_note: note.map(Arc::from), ..self }
+    }
+
+    /// Sets advice that is appended to the error if the connection is refused or times out.
+    pub(crate) fn with_connect_advice(self, connect_advice: Option<&'static str>) -> Self {
+        Self { connect_advice, ..self }
     }
 
     fn with_tls_config(
@@ -187,6 +194,7 @@ impl Client {
             is_upload_only: false,
             tls,
             error_note: None,
+            connect_advice: None,
         })
     }
 
@@ -387,8 +395,17 @@ impl Client {
         let authority = self.base_url.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = self.connect(&authority);
         let io =
-            with_timeout(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await?;
-        Ok((io, authority))
+            with_timeout(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await;
+        let (cause, advice) = match (io, self.connect_advice) {
+            (Err(ClientError::Connect { source, .. }), Some(advice)) => (source, advice),
+            // A firewall drops the packets for a port that is not open.
+            (Err(ClientError::Silent { .. }), Some(advice)) => {
+                (std::io::ErrorKind::TimedOut.into(), advice)
+            }
+            (io, _) => return Ok((io?, authority)),
+        };
+        let source = std::io::Error::new(cause.kind(), format!("{cause}; {advice}"));
+        Err(ClientError::Connect { authority, source })
     }
 
     /// The `Authorization` header, if there is a token.

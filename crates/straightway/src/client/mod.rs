@@ -21,4 +21,4 @@ pub use transfer::{
     put_file, put_stdin,
 };
 pub(crate) use transfer::{download_to_file, download_to_writer, open_locked, with_suffix};
-pub(crate) use url::{address_of, admin_url_of, authority_of};
+pub(crate) use url::{address_of, admin_url_of, authority_of, is_https};

@@ -25,6 +25,11 @@ pub(crate) fn authority_of(url: &str) -> Option<String> {
     Some(with_scheme(url).parse::<Uri>().ok()?.authority()?.to_string())
 }
 
+/// Whether `url` asks for TLS.
+pub(crate) fn is_https(url: &str) -> bool {
+    with_scheme(url).get(..8).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"))
+}
+
 pub(super) fn port_of(url: &Uri) -> u16 {
     let is_encrypted = url.scheme_str().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
     url.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 })

@@ -40,6 +40,7 @@ pub(crate) struct ListenerSettings {
     /// Addresses of additional client-facing listeners that never use TLS.
     pub(crate) plain_data: Vec<SocketAddr>,
     pub(crate) admin: SocketAddr,
+    pub(crate) admin_tls: Option<SocketAddr>,
     pub(crate) monitor: Option<SocketAddr>,
     pub(crate) s3: Option<SocketAddr>,
     /// Number of network threads, or 0 for one per core.
@@ -211,6 +212,7 @@ impl Settings {
         } = node;
         let MoreSettings {
             listen_plain,
+            admin_tls,
             monitor,
             s3,
             http1_only,
@@ -262,6 +264,7 @@ impl Settings {
                 data: listen,
                 plain_data: listen_plain,
                 admin,
+                admin_tls,
                 monitor,
                 s3,
                 workers,

@@ -53,8 +53,6 @@ impl FeedHub {
             subscription.epoch = None;
         }
         stream.set_nonblocking(true)?;
-        // Disable Nagle's algorithm, which would delay a short reply until the previous one is acknowledged.
-        stream.set_nodelay(true)?;
         set_socket_limits(&stream, &self.shared.limits)?;
         let mut socket = TcpStream::from_std(stream);
         let index = self.free_indexes.pop().unwrap_or_else(|| {
@@ -380,5 +378,11 @@ impl FeedHub {
 /// that does not read, and retransmit for 15 minutes to a dead peer.
 fn set_socket_limits(stream: &StdTcpStream, limits: &FeedLimits) -> io::Result<()> {
     rustix::net::sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_BYTES)?;
+    // The socket of a subscriber with TLS leads to a relay in this process.
+    if rustix::net::getsockname(stream)?.address_family() == rustix::net::AddressFamily::UNIX {
+        return Ok(());
+    }
+    // Disable Nagle's algorithm, which would delay a short reply until the previous one is acknowledged.
+    stream.set_nodelay(true)?;
     crate::sys::set_user_timeout(stream, limits.heartbeat.saturating_add(limits.pong_timeout))
 }

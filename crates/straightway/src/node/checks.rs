@@ -9,7 +9,10 @@ use straightway_cluster::ClusterError;
 use super::error::NodeError;
 use crate::config::disks::missing_folder;
 use crate::config::file::ConfigFile;
-use crate::config::groups::{AccessSettings, ListenerSettings, Settings, StorageSettings};
+use crate::config::groups::{
+    AccessSettings, ListenerSettings, LiveSettings, Settings, StorageSettings,
+};
+use crate::config::settings::TokenAccess;
 use crate::config::space;
 use crate::server::is_loopback;
 use crate::server::tls::LoadedCertificate;
@@ -47,9 +50,13 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         file.add_finding("tls_cert", format!("{error}{cause}"), false);
     }
+    if let Err(error) = check_admin_certificate(&listeners, &live) {
+        file.add_finding("admin_tls", error.to_string(), true);
+    }
     let Err(error) = check_exposure(&listeners, &live.access) else { return };
     let setting = match error {
         NodeError::Unreadable => "private",
+        NodeError::AdminTls { .. } => "admin_tls",
         NodeError::Unprotected { address } if address == listeners.admin => "admin",
         NodeError::Unprotected { address } if Some(address) == listeners.monitor => "monitor",
         NodeError::Unprotected { address } if Some(address) == listeners.s3 => "s3",
@@ -63,12 +70,30 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
     file.add_finding(setting, error.to_string(), true);
 }
 
+pub(super) fn check_admin_certificate(
+    listeners: &ListenerSettings,
+    live: &LiveSettings,
+) -> Result<(), NodeError> {
+    if listeners.admin_tls.is_some() && live.certificate.is_none() {
+        return Err(NodeError::AdminTls {
+            missing: "a certificate; give --tls-cert and --tls-key",
+        });
+    }
+    Ok(())
+}
+
 /// Validates the access settings. Rejects private paths without a token, read tokens that cover no private path, and non-loopback listeners
-/// without a token (unless `--insecure` is set).
+/// without a token (unless `--insecure` is set, which does not hold for `--admin-tls`).
 pub(super) fn check_exposure(
     listeners: &ListenerSettings,
     access: &AccessSettings,
 ) -> Result<(), NodeError> {
+    if listeners.admin_tls.is_some()
+        && access.tokens.iter().all(|token| token.access == TokenAccess::Read)
+    {
+        let missing = "a token that may write or administer; give --token-file";
+        return Err(NodeError::AdminTls { missing });
+    }
     let has_token = !access.tokens.is_empty();
     if !has_token && !access.private_paths.is_empty() {
         return Err(NodeError::Unreadable);

@@ -28,6 +28,13 @@ pub enum NodeError {
         "a token allows only reading, but its paths can be read without one; list them with --private, such as --private /"
     )]
     NeedlessToken,
+    /// The admin listener with TLS lacks a certificate or a token.
+    #[error("--admin-tls needs {missing}")]
+    #[non_exhaustive]
+    AdminTls {
+        /// What is missing, and the flags that give it.
+        missing: &'static str,
+    },
     /// The cache could not be opened, purged at startup or closed.
     #[error("the cache could not be {act}")]
     Cache {
@@ -39,7 +46,7 @@ pub enum NodeError {
     },
     /// An address could not be listened on.
     #[error(
-        "cannot listen on {address}; free it, or choose another with --listen, --admin, --monitor or --s3"
+        "cannot listen on {address}; free it, or choose another with --listen, --admin, --admin-tls, --monitor or --s3"
     )]
     Listen {
         /// The address that could not be bound.

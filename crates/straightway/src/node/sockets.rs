@@ -21,6 +21,7 @@ pub(super) struct ListeningSockets {
     /// Data listeners without TLS.
     pub(super) plain: Vec<TcpListener>,
     pub(super) admin: Option<TcpListener>,
+    pub(super) admin_tls: Option<TcpListener>,
     pub(super) s3: Option<TcpListener>,
 }
 
@@ -38,12 +39,16 @@ impl ListeningSockets {
         };
         let adopt_all =
             |sockets: Vec<_>| sockets.into_iter().map(adopt).collect::<Result<Vec<_>, _>>();
-        let InheritedSockets { data, plain, admin } = inherited_sockets;
+        let InheritedSockets { data, plain, admin, admin_tls } = inherited_sockets;
         let data = adopt_all(data)?;
         let plain = adopt_all(plain)?;
         let admin = admin.map(adopt).transpose()?;
         if let Some(admin) = &admin {
             settings.admin = bound_address(admin)?;
+        }
+        let admin_tls = admin_tls.map(adopt).transpose()?;
+        if let Some(admin_tls) = &admin_tls {
+            settings.admin_tls = Some(bound_address(admin_tls)?);
         }
         for (sockets, addresses) in
             [(&data, &mut settings.data), (&plain, &mut settings.plain_data)]
@@ -52,10 +57,10 @@ impl ListeningSockets {
                 *addresses = sockets.iter().map(bound_address).collect::<Result<_, _>>()?;
             }
         }
-        Ok(Self { data, plain, admin, s3: None })
+        Ok(Self { data, plain, admin, admin_tls, s3: None })
     }
 
-    /// Binds the configured data and S3 listeners, except for those inherited from a service manager.
+    /// Binds the configured data, S3 and TLS admin listeners, except for those inherited from a service manager.
     pub(super) async fn open(mut self, settings: &ListenerSettings) -> Result<Self, NodeError> {
         for (sockets, addresses) in
             [(&mut self.data, &settings.data), (&mut self.plain, &settings.plain_data)]
@@ -65,6 +70,9 @@ impl ListeningSockets {
                     sockets.push(bind(*address).await?);
                 }
             }
+        }
+        if let Some(address) = settings.admin_tls.filter(|_| self.admin_tls.is_none()) {
+            self.admin_tls = Some(bind(address).await?);
         }
         if let Some(address) = settings.s3 {
             self.s3 = Some(bind(address).await?);

@@ -14,8 +14,9 @@ use straightway_proxy::PublicUrl;
 use straightway_proxy::tls_config;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
 
-use super::checks::{check_data_dir, check_exposure};
+use super::checks::{check_admin_certificate, check_data_dir, check_exposure};
 use super::error::NodeError;
 use super::first_share::InitialReplication;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
@@ -26,7 +27,7 @@ use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
 use crate::artifacts::pulls::PullCountSaver;
 use crate::boxed;
-use crate::config::groups::Settings;
+use crate::config::groups::{ListenerSettings, LiveSettings, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::ConfigSources;
 use crate::feed::{Feed, FeedError};
@@ -51,6 +52,8 @@ pub struct Ready {
     pub(crate) public_url: Option<PublicUrl>,
     /// The address of the admin listener.
     pub admin: SocketAddr,
+    /// The address of the admin listener with TLS.
+    pub(crate) admin_tls: Option<SocketAddr>,
     /// The address of the monitoring listener, which serves only health checks and metrics.
     pub(crate) monitor: Option<SocketAddr>,
     /// The S3 listener, which speaks TLS if the data listeners do.
@@ -123,17 +126,15 @@ impl Node {
         let Settings { listeners, storage: storage_settings, events, live, .. } = &settings;
         check_exposure(listeners, &live.access)?;
         raise_open_file_limit();
-        let renewable_cert = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
-        let renewable_cert = renewable_cert.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
+        let NodeTls { renewable_cert, acceptor, admin_acceptor } = NodeTls::load(listeners, live)?;
         let certificate = renewable_cert.as_deref().map(RenewableCertificate::served);
-        let acceptor = renewable_cert.as_ref().map(|cert| cert.acceptor(listeners.http1_only));
-        let acceptor = acceptor.transpose().map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
         let members_use_tls = settings.cluster.is_some() && is_encrypted;
         let origin_tls = tls_config(&live.routing.routes, members_use_tls)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
         // Bind the ports first, so that a port conflict fails early. Opening the cache may take seconds and may format a file.
-        let ListeningSockets { data, plain, admin, s3 } = sockets.open(listeners).await?;
+        let ListeningSockets { data, plain, admin, admin_tls, s3 } =
+            sockets.open(listeners).await?;
         let early_listeners = EarlyListeners::begin(admin, listeners).await?;
         let feed_error = |error: FeedError| NodeError::Feed(Box::new(error));
         let node_name = events.node_name.clone().unwrap_or_else(host_name);
@@ -190,6 +191,7 @@ impl Node {
             public_url: public_url(&state, data_addresses.first().or(plain_addresses.first())),
             data: data_addresses,
             admin: bound_address(&admin_listener)?,
+            admin_tls: admin_tls.as_ref().map(bound_address).transpose()?,
             monitor: monitor.as_ref().map(bound_address).transpose()?,
             s3: s3.as_ref().map(bound_address).transpose()?,
             tls: is_encrypted,
@@ -204,7 +206,8 @@ impl Node {
         let data_server = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
         let first_share = OptionFuture::from(first_share.map(|share| share.copy(state.clone())));
-        let admin_server = AdminServer::start(&state, admin_listener, monitor);
+        let admin_server =
+            AdminServer::start(&state, admin_listener, admin_tls.zip(admin_acceptor), monitor);
         boxed::spawn(reloader.run(Arc::downgrade(&state), reload_requests));
         let keep_task =
             boxed::spawn(future::join(state.artifacts.clone().maintain(), first_share).map(drop));
@@ -281,6 +284,29 @@ async fn open_observed_storage(
     let storage = open_storage(settings, Arc::new(CacheEvents::new(feed.observer()))).await?;
     warn_if_former_member(&storage, &settings.storage.data_dir).await;
     Ok(storage)
+}
+
+/// The node's certificate and the acceptors that serve it. All are `None` on a node without TLS.
+struct NodeTls {
+    renewable_cert: Option<Arc<RenewableCertificate>>,
+    acceptor: Option<TlsAcceptor>,
+    /// It offers no HTTP/2, which cannot upgrade a connection.
+    admin_acceptor: Option<TlsAcceptor>,
+}
+
+impl NodeTls {
+    fn load(listeners: &ListenerSettings, live: &LiveSettings) -> Result<Self, NodeError> {
+        check_admin_certificate(listeners, live)?;
+        let loaded = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
+        let renewable_cert = loaded.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
+        let acceptor_for = |http1_only| {
+            let acceptor = renewable_cert.as_ref().map(|cert| cert.acceptor(http1_only));
+            acceptor.transpose().map_err(NodeError::Tls)
+        };
+        let acceptor = acceptor_for(listeners.http1_only)?;
+        let admin_acceptor = acceptor_for(true)?;
+        Ok(Self { renewable_cert, acceptor, admin_acceptor })
+    }
 }
 
 fn working_disks(storage: &Storage) -> usize {

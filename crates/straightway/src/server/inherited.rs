@@ -12,12 +12,14 @@ const MAX_SOCKETS: usize = 64;
 /// The listening sockets passed in by socket activation, grouped by name (`FileDescriptorName=` in a systemd socket unit).
 #[derive(Debug, Default)]
 pub(crate) struct InheritedSockets {
-    /// The data listeners: all sockets that are named neither `plain` nor `admin`.
+    /// The data listeners: all sockets that have none of the names below.
     pub(crate) data: Vec<TcpListener>,
     /// The sockets named `plain`: data listeners without TLS.
     pub(crate) plain: Vec<TcpListener>,
     /// The socket named `admin`: the admin listener.
     pub(crate) admin: Option<TcpListener>,
+    /// The socket named `admin-tls`: the admin listener with TLS.
+    pub(crate) admin_tls: Option<TcpListener>,
 }
 
 impl InheritedSockets {
@@ -32,12 +34,16 @@ impl InheritedSockets {
             let Some(socket) = listen_fds.take_tcp_listener(index)? else { continue };
             socket.set_nonblocking(true)?;
             match name {
-                "admin" if inherited_sockets.admin.is_some() => {
-                    let message =
-                        "two sockets have the name admin; the node has one admin listener";
-                    return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+                "admin" | "admin-tls" => {
+                    let Self { admin, admin_tls, .. } = &mut inherited_sockets;
+                    let slot = if name == "admin" { admin } else { admin_tls };
+                    if slot.replace(socket).is_some() {
+                        let message = format!(
+                            "two sockets have the name {name}; the node has one {name} listener"
+                        );
+                        return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+                    }
                 }
-                "admin" => inherited_sockets.admin = Some(socket),
                 "plain" => inherited_sockets.plain.push(socket),
                 _ => inherited_sockets.data.push(socket),
             }

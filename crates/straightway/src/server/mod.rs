@@ -18,7 +18,7 @@ mod pool;
 mod proxy_protocol;
 mod socket;
 pub mod tls;
-mod transport;
+pub(crate) mod transport;
 pub(crate) mod worker;
 
 use std::io;

@@ -1,12 +1,13 @@
-//! TLS for the data listeners.
+//! TLS for the data listeners and for `--admin-tls`.
 //!
 //! Encryption reads every byte in user space, where a truncated memory-mapped file would cause SIGBUS. TLS connections therefore read
 //! objects with `pread` into pooled buffers, so that damage and truncation are ordinary errors. These copies are included in the copy
 //! statistics.
 use std::error::Error;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -14,8 +15,11 @@ use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use straightway_mirrors::Sha256;
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
+use super::transport::MAX_ENCRYPTED_BYTES;
 use crate::certificate::ServedCertificate;
 use crate::config::pem;
 use crate::config::settings::TlsPaths;
@@ -155,6 +159,17 @@ impl ResolvesServerCert for RenewableCertificate {
     fn resolve(&self, _client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.load())
     }
+}
+
+/// Runs the TLS handshake, for at most `timeout`.
+pub(crate) async fn handshake(
+    acceptor: &TlsAcceptor,
+    stream: TcpStream,
+    timeout: Duration,
+) -> io::Result<Box<TlsStream<TcpStream>>> {
+    let accept_future =
+        acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
+    tokio::time::timeout(timeout, accept_future).await?.map(Box::new)
 }
 
 fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {

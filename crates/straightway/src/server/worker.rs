@@ -10,12 +10,10 @@ use tokio::net::TcpStream;
 use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
 use super::clock::{SweepOutcome, ThreadClock};
 use super::pool::{ConnectionRegistration, WorkerConnections};
 use super::socket::ClientSocket;
-use super::transport::MAX_ENCRYPTED_BYTES;
 use super::{connection, http2, proxy_protocol, tls};
 use crate::counters::bump;
 use crate::http::exchange::Exchange;
@@ -213,8 +211,10 @@ async fn drive(pool: &Arc<WorkerConnections>, mut stream: TcpStream, exchange: A
     let Some(acceptor) = pool.tls.as_ref().filter(|_| exchange.is_encrypted()) else {
         return connection::serve(pool, stream, &exchange).await;
     };
+    // The handshake needs its own timer, because the periodic timeout check does not cover it.
+    let timeout = exchange.node().limits().header_timeout;
     // Box the handshake future, so that its memory is freed when the handshake ends.
-    let stream = match Box::pin(handshake(acceptor, stream, &exchange)).await {
+    let stream = match Box::pin(tls::handshake(acceptor, stream, timeout)).await {
         Ok(stream) => stream,
         Err(error) => {
             tracing::debug!(%error, "a TLS handshake failed");
@@ -227,18 +227,4 @@ async fn drive(pool: &Arc<WorkerConnections>, mut stream: TcpStream, exchange: A
     } else {
         connection::serve(pool, stream, &exchange).await;
     }
-}
-
-/// Runs the TLS handshake, limited by the request header timeout.
-async fn handshake(
-    acceptor: &TlsAcceptor,
-    stream: TcpStream,
-    exchange: &Exchange,
-) -> io::Result<Box<TlsStream<TcpStream>>> {
-    let accept_future =
-        acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
-    // The handshake needs its own timer, because the periodic timeout check does not cover it. It uses the request header timeout.
-    tokio::time::timeout(exchange.node().limits().header_timeout, accept_future)
-        .await?
-        .map(Box::new)
 }

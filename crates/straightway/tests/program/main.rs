@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
 mod access;
 mod activation;
+mod admin_tls;
 mod artifacts;
 mod behind_routes;
 mod bench_command;

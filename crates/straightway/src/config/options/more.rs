@@ -56,6 +56,9 @@ options! {
         /// Further data listener, without TLS even if there is a certificate; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_LISTEN_PLAIN", value_name = "ADDR", value_delimiter = ',')]
         listen_plain: Vec<String>, Restart => more.listen_plain.push(parse_listener(text)?),
+        /// Further admin listener for other machines, such as CI runners: with TLS, and each request needs a token
+        #[arg(env = "STRAIGHTWAY_ADMIN_TLS", value_name = "ADDR")]
+        admin_tls: Option<String>, Restart => more.admin_tls = Some(parse_listener(text)?),
         /// Further listener with only the health checks and /metrics, for probes and Prometheus on other machines
         #[arg(env = "STRAIGHTWAY_MONITOR", value_name = "ADDR")]
         monitor: Option<String>, Restart => more.monitor = Some(parse_listener(text)?),

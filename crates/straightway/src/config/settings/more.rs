@@ -19,6 +19,8 @@ use super::{
 pub struct MoreSettings {
     /// Addresses of client-facing listeners that never use TLS, even if a certificate is configured. Port 0 selects a free port.
     pub listen_plain: Vec<SocketAddr>,
+    /// A further admin listener, with TLS, on which each request needs a token.
+    pub(crate) admin_tls: Option<SocketAddr>,
     /// A listener with only the health checks and the metrics.
     pub(crate) monitor: Option<SocketAddr>,
     /// The address of a listener that serves mirrored Hugging Face models through a read-only S3 API.
