@@ -184,6 +184,9 @@ pub(crate) fn add_removed(
             let stays = artifact.revision.iter().any(|version| !plan.references.contains(version));
             if stays && name.version != kept_name.version {
                 removal.holds.extend(holds_of_tag(ledger, id, item, &artifact.name));
+            } else if item.is_own() && name.version == kept_name.version {
+                // It may have been published since the plan was made, and must not stay without its hold.
+                removal.items.push(id.clone());
             } else {
                 removal.holds.push(HoldSelector::Item(id.clone()));
             }
