@@ -3,14 +3,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
-use straightway_mirrors::bundle::{END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding};
+use serde_json::json;
+use straightway_mirrors::bundle::{
+    AbsentBlobs, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
+};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 
 use crate::node::commands::Bundle;
 use crate::scenario::{Command, Setup, Step, Target, Variety};
 use crate::site::Site;
-use crate::world::catalog::{Repository, Tag, Version, sha256};
+use crate::world::catalog::{MANIFEST_TYPE, Repository, Tag, Version, sha256};
+use crate::world::releases::{Build, Kind, Release};
 
 /// By version, and by whether it is an update of the version before. Each names the default tag.
 type Bundles = BTreeMap<(Version, bool), Bytes>;
@@ -70,16 +74,52 @@ pub(crate) fn with_files(version: Version, bodies: &[Vec<u8>]) -> Bytes {
 pub(crate) fn rebuilt_package(version: Version) -> Bytes {
     let tarball = &version.files()[0];
     let body: Vec<u8> = tarball.bytes.iter().map(|byte| !byte).collect();
-    let len = body.len() as u64;
-    let mut hasher = Digest::zero(Algorithm::Sha512).hasher(Some(len)).expect("a hasher");
-    hasher.update(&body);
-    let name = tarball.path.rsplit('/').next().expect("a name").to_owned();
-    let file =
-        RecordedFile { blob: Some(sha256(&body)), ..RecordedFile::new(name, len, hasher.actual()) };
     let package = version.repository.path().to_owned();
     let mut record = ArtifactRecord::new(RecordKind::Npm, package, version.revision().to_owned());
-    record.files.push(file);
+    record.files.push(package_file(&tarball.path, &body, Algorithm::Sha512));
     archive(record, &[(sha256(&body), &body[..])].into(), BTreeSet::new())
+}
+
+/// What `import` makes of a tarball, a wheel or the archive of an image.
+pub(crate) fn own_release(release: Release, build: Build) -> Bytes {
+    let file = release.file(build);
+    let name = release.kind.repository();
+    let version = release.version();
+    let mut bodies = BTreeMap::from([(file.digest.clone(), &file.bytes[..])]);
+    let package = |kind, algorithm| ArtifactRecord {
+        files: vec![package_file(&file.path, &file.bytes, algorithm)],
+        is_own: true,
+        is_local: true,
+        ..ArtifactRecord::new(kind, name.to_owned(), version.clone())
+    };
+    let record = match release.kind {
+        Kind::Npm => {
+            let entry = json!({ "name": name, "version": version });
+            let document = Some(serde_json::from_value(entry).expect("an entry"));
+            let tags = ["latest".to_owned()].into();
+            ArtifactRecord { document, tags, ..package(RecordKind::Npm, Algorithm::Sha512) }
+        }
+        Kind::Wheel => package(RecordKind::PyPi, Algorithm::Sha256),
+        Kind::Image => {
+            let config = release.config();
+            let manifest = release.manifest(build);
+            let mut layout = LayoutWriter::default();
+            let root = layout.add_document(manifest.clone());
+            let tagged = format!("{name}:{version}");
+            layout.add_image(tagged, MANIFEST_TYPE, &root, &AbsentBlobs::default());
+            bodies.extend([(config.digest.clone(), &config.bytes[..]), (root.hex, &manifest[..])]);
+            return pack(layout, &bodies, BTreeSet::new());
+        }
+    };
+    archive(record, &bodies, BTreeSet::new())
+}
+
+fn package_file(path: &str, body: &[u8], algorithm: Algorithm) -> RecordedFile {
+    let len = body.len() as u64;
+    let mut hasher = Digest::zero(algorithm).hasher(Some(len)).expect("a hasher");
+    hasher.update(body);
+    let name = path.rsplit('/').next().expect("a name").to_owned();
+    RecordedFile { blob: Some(sha256(body)), ..RecordedFile::new(name, len, hasher.actual()) }
 }
 
 fn bundles_of(repository: Repository) -> &'static Bundles {
@@ -195,6 +235,14 @@ fn archive(
 ) -> Bytes {
     let mut layout = LayoutWriter::default();
     layout.add_artifact(record).expect("a version");
+    pack(layout, bodies, since)
+}
+
+fn pack(
+    layout: LayoutWriter,
+    bodies: &BTreeMap<String, &[u8]>,
+    since: BTreeSet<EarlierFile>,
+) -> Bytes {
     let contents = layout.finish_since(since).expect("a bundle");
     let mut bytes = contents.head();
     for blob in &contents.blobs {

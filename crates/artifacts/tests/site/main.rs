@@ -9,6 +9,8 @@
 //! | `SITE_WITH` | | skips the seeds whose printed scenario lacks one of these texts, such as `members: 1+Unmount` |
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
+//!
+//! The seeds of `own_packages` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
 #![cfg(target_os = "linux")]
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
@@ -29,6 +31,7 @@ mod operator;
 mod oracle;
 mod other_members;
 mod overtaken;
+mod own_packages;
 mod owners;
 mod pruning;
 mod races;

@@ -80,7 +80,7 @@ impl Site {
         });
         let files = vec![serde_json::from_value(wanted).expect("a file")];
         let request = LeaseRequest { files, ..LeaseRequest::default() };
-        self.machines[0].spawn(|node| async move { node.lease(request).await })
+        self.machines[self.pick_present(0)].spawn(|node| async move { node.lease(request).await })
     }
 
     /// Changes the last file of a version while a node is down.

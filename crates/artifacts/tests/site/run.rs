@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use straightway_artifacts::TagChanges;
 
-pub(crate) use self::commands::OVERTAKING_LIMIT;
+pub(crate) use self::commands::{AFTERMATH, OVERTAKING_LIMIT};
 pub(crate) use self::disks::{falsify_body, flip_body};
 use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
@@ -33,9 +33,9 @@ use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::wall_clock::now_ms;
 
 /// The seconds that pass between the looks at a site that breaks an invariant which may lag.
-const LAG_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
+pub(crate) const LAG_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 /// Within this time, a member has noticed that it is cut off or back.
-const NOTICE_TIME: Duration = Duration::from_secs(3);
+pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(3);
 const WRONG_CLOCK_TIME: Duration = Duration::from_mins(2);
 /// Longer than the lease of a command that was cut off.
 const LEASE_LIMIT: Duration = Duration::from_mins(7);
@@ -229,15 +229,7 @@ impl Run {
             Step::Falsify(pick, operator, version) => self.falsify(pick, operator, version)?,
             Step::Decay(version) => self.decay(version)?,
             Step::FlipMetadata(pick, version, choice) => self.flip_name(pick, version, choice)?,
-            Step::Flood => {
-                let present = site.machines.iter().filter(|machine| machine.is_present());
-                let floods: Vec<_> = present
-                    .map(|machine| machine.spawn(|node| async move { node.flood().await }))
-                    .collect();
-                for flood in floods {
-                    site.finish(flood);
-                }
-            }
+            Step::Flood => site.flood(),
             Step::Outage(is_down) => site.service.state().is_down = is_down,
             Step::ExhaustQuota(pick, target, quota) => self.exhaust_quota(pick, target, quota)?,
             Step::MoveTag(version) => {
@@ -256,7 +248,7 @@ impl Run {
             Step::NewUrl => {
                 self.has_had_new_url = true;
                 site.service.state().has_moved ^= true;
-                self.activate(Activation::Reload)?;
+                self.site.activate(Activation::Reload)?;
             }
             Step::WrongClock(pick, error_seconds, command) => {
                 let clock = site.machines[site.pick_present(pick)].clock;

@@ -9,7 +9,7 @@ use crate::node::machine::Machine;
 use crate::node::routes::MirrorSettings;
 use crate::node::start::{MemberSettings, StartError};
 use crate::scenario::setting::Setting;
-use crate::scenario::{Pick, Setup, Variety};
+use crate::scenario::{Activation, CatchUp, Pick, Setup, Variety};
 use crate::world::service::Service;
 use crate::world::time::{Task, Timeline};
 
@@ -105,6 +105,46 @@ impl Site {
             Some(cluster) if is_cut_off => cluster.log.cut_off(cluster.id),
             Some(cluster) => cluster.log.reconnect(cluster.id),
             None => {}
+        }
+    }
+
+    /// Starts and reconnects all absent members.
+    pub(crate) fn return_all(&mut self, catch_up: CatchUp) -> Result<(), StartError> {
+        if let Some(log) = self.log.as_ref().filter(|_| catch_up == CatchUp::BySnapshot) {
+            log.compact();
+        }
+        for index in 0..self.machines.len() {
+            self.set_cut_off(index, false);
+            if self.machines[index].node().is_none() {
+                self.start_machine(index)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives one running member after the other the site's routes.
+    pub(crate) fn activate(&mut self, activation: Activation) -> Result<(), StartError> {
+        for index in 0..self.machines.len() {
+            let machine = &self.machines[index];
+            if activation == Activation::Restart && machine.is_present() {
+                self.kill(index);
+                self.start_machine(index)?;
+            } else if machine.node().is_some() {
+                let mirrors = self.mirrors();
+                self.finish(machine.spawn(|node| async move { node.set_mirrors(&mirrors) }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores other objects until the cache of each present member has turned over.
+    pub(crate) fn flood(&self) {
+        let present = self.machines.iter().filter(|machine| machine.is_present());
+        let floods: Vec<_> = present
+            .map(|machine| machine.spawn(|node| async move { node.flood().await }))
+            .collect();
+        for flood in floods {
+            self.finish(flood);
         }
     }
 

@@ -12,8 +12,8 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use serde_json::{Value, json};
 use straightway_artifacts::bundle::BlobSource;
 use straightway_artifacts::commands::{
-    ExportRequest, ImportPurpose, ImportRequest, PruneReport, PruneRequest, VerifyProgress,
-    VerifyReport,
+    ExportRequest, ImportPurpose, ImportRequest, ImportRights, PruneReport, PruneRequest,
+    VerifyProgress, VerifyReport,
 };
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
@@ -187,6 +187,12 @@ impl Node {
         Ok(self.artifacts.keeps.drain(member).await?)
     }
 
+    /// An import without `--keep`.
+    pub(crate) async fn publish(&self, bundle: Bytes) -> CommandResult<()> {
+        let source = self.transfers.lock().source_for(&bundle);
+        self.import(chunks(&bundle), source, import_request(None)).await.map(drop)
+    }
+
     /// An `import --keep` whose client sends half of the bundle, and then nothing.
     pub(crate) async fn import_half(&self, bundle: Bytes) {
         drop(self.import_with_pause(bundle, std::future::pending()).await);
@@ -273,7 +279,7 @@ impl Node {
         Ok(vec![WarmTarget::read(&name, self)?])
     }
 
-    async fn remove(&self, name: &str) -> CommandResult<()> {
+    pub(crate) async fn remove(&self, name: &str) -> CommandResult<()> {
         let removal = self
             .artifacts
             .remove(&self.artifacts.parse_required_name(name, false)?, false, &REQUESTER)
@@ -372,7 +378,7 @@ fn import_request(time: Option<HoldTime>) -> ImportRequest<'static> {
     ImportRequest {
         operator: &OPERATOR,
         requester: &REQUESTER,
-        rights: straightway_artifacts::commands::ImportRights::All,
+        rights: ImportRights::All,
         mode: ImportMode::Artifacts,
         keep: time.map(keep_time),
         skips_missing: false,

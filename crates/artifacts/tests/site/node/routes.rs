@@ -10,7 +10,8 @@ use straightway_proxy::route::{HostHeader, NoProxy, RouteSettings, RouteTls};
 use straightway_proxy::route_tls;
 
 use crate::scenario::setting::Setting;
-use crate::world::service::{NPM_PATH, ROUTE_LOGIN};
+use crate::world::releases::TEAM;
+use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN};
 
 /// The host by which clients know every member.
 pub(crate) const NODE_HOST: &str = "node.test";
@@ -30,12 +31,21 @@ impl MirrorSettings {
         if self.edits.contains(&Setting::NoRoute) {
             return Vec::new();
         }
-        ["huggingface", "docker", "npm"].map(|kind| self.route(kind)).into()
+        let python = self.edits.contains(&Setting::PythonMirror).then_some("pypi");
+        ["huggingface", "docker", "npm"]
+            .into_iter()
+            .chain(python)
+            .map(|kind| self.route(kind))
+            .collect()
     }
 
     fn route(&self, kind: &str) -> RouteSettings {
         let preset = straightway_mirrors::find_preset(kind).expect("a preset");
-        let path = if kind == "npm" { NPM_PATH } else { "" };
+        let path = match kind {
+            "npm" => NPM_PATH.to_owned(),
+            "pypi" => format!("{PYTHON_PATH}/simple/"),
+            _ => String::new(),
+        };
         let mut origins = vec![format!("{}{path}", self.service_url)];
         if self.edits.contains(&Setting::FurtherOrigin) {
             origins.push(format!("{}/spare{path}", self.service_url));
@@ -67,8 +77,9 @@ impl MirrorSettings {
     }
 
     fn edit(&self, route: &mut RouteSettings, kind: &str, setting: Setting) {
-        let [all, others] =
-            ["*", "other*"].map(|text| vec![route.name_pattern(text).expect("a pattern")]);
+        let team = format!("{TEAM}{}*", if matches!(kind, "npm" | "pypi") { '-' } else { '/' });
+        let [all, others, reserved] = ["*", "other*", team.as_str()]
+            .map(|text| vec![route.name_pattern(text).expect("a pattern")]);
         let field = (HeaderName::from_static("x-site"), HeaderValue::from_static("office"));
         let mirror = route.mirror.as_mut().expect("a mirror");
         match setting {
@@ -93,6 +104,7 @@ impl MirrorSettings {
             Setting::AllowOthers => mirror.rules.get_or_insert_default().allow = Some(others),
             Setting::DenyOthers => mirror.rules.get_or_insert_default().deny = others,
             Setting::DenyAll => mirror.rules.get_or_insert_default().deny = all,
+            Setting::OwnNames => mirror.rules.get_or_insert_default().own = reserved,
             Setting::AllowClients => {
                 route.allow_clients = Some(vec!["127.0.0.0/8".parse().expect("a network")]);
             }
@@ -119,7 +131,11 @@ impl MirrorSettings {
                 route.stall_timeout /= 2;
             }
             Setting::Offline => route.offline = !self.is_offline,
-            Setting::Path | Setting::XetFrom | Setting::FurtherOrigin | Setting::NoRoute => {}
+            Setting::Path
+            | Setting::XetFrom
+            | Setting::FurtherOrigin
+            | Setting::NoRoute
+            | Setting::PythonMirror => {}
         }
     }
 }

@@ -47,6 +47,12 @@ impl Node {
         Ok(self.pieces(repository, path, login).await?.concat())
     }
 
+    /// As [`Self::download`], for a path of the node.
+    pub(crate) async fn download_at(&self, path: &str) -> Result<Vec<u8>, u16> {
+        // The paths of an image are the same at the node.
+        self.download(Repository::Image, path, None).await
+    }
+
     /// As [`Self::download`], with the very buffers that the node sends.
     pub(crate) async fn pieces(
         &self,

@@ -33,6 +33,8 @@ pub(crate) enum Invariant {
     BackupServesKept,
     /// A command prints each tag of a kept version that it moves or removes, and its dry run prints the same.
     TagsArePrinted,
+    /// A published file gets other bytes only after its removal.
+    PublishedFilesStay,
 }
 
 #[derive(Debug, Clone)]
@@ -50,7 +52,8 @@ impl Invariant {
             | Self::OwnNamesStayOwn
             | Self::ExportTakesKept
             | Self::BackupServesKept
-            | Self::TagsArePrinted => false,
+            | Self::TagsArePrinted
+            | Self::PublishedFilesStay => false,
             Self::KeptIsServed | Self::TagsFollowCommands => !follows_command,
             Self::AllOrNothing
             | Self::ViewsAgree

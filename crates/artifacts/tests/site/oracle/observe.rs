@@ -8,8 +8,8 @@ use crate::node::blobs::blobs_in;
 use crate::node::start::Node;
 use crate::node::views::{KeepHealth, ListedVersion};
 use crate::site::{Site, TASK_LIMIT};
-use crate::world::catalog::{Repository, Tag, Version, sha256};
-use crate::world::service::{GUEST_LOGIN, NAMESAKE_BYTES, OPERATOR_LOGIN, integrity};
+use crate::world::catalog::{Repository, Tag, Version, integrity, sha256};
+use crate::world::service::{GUEST_LOGIN, NAMESAKE_BYTES, OPERATOR_LOGIN};
 use crate::world::wall_clock::now_ms;
 
 #[derive(Debug)]

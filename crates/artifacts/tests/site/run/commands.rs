@@ -22,7 +22,7 @@ use crate::world::wall_clock::now_ms;
 /// How long a command may run while an earlier one stands still, because it may wait for that one.
 pub(crate) const OVERTAKING_LIMIT: Duration = Duration::from_millis(200);
 /// The time after which the work has ended that a command has left to tasks.
-const AFTERMATH: Duration = Duration::from_secs(20);
+pub(crate) const AFTERMATH: Duration = Duration::from_secs(20);
 /// A node ends a lease within this time if the command has never learned of it, because the answer was lost.
 const ABANDONED_LEASE_LIMIT: Duration = Duration::from_secs(1);
 

@@ -92,16 +92,8 @@ impl Run {
     }
 
     pub(super) fn return_all(&mut self, catch_up: CatchUp) -> Result<(), Violation> {
-        if let Some(log) = self.site.log.as_ref().filter(|_| catch_up == CatchUp::BySnapshot) {
-            log.compact();
-        }
         let has_absent = !self.site.absent().is_empty();
-        for index in 0..self.site.machines.len() {
-            self.site.set_cut_off(index, false);
-            if self.site.machines[index].node().is_none() {
-                self.site.start_machine(index)?;
-            }
-        }
+        self.site.return_all(catch_up)?;
         if has_absent {
             self.note_members();
             self.change_models(Model::note_return);

@@ -31,25 +31,9 @@ impl Run {
         }
         // Otherwise the node would fetch again what the edit hides.
         let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
-        self.activate(activation)?;
+        self.site.activate(activation)?;
         self.site.timeline.pass(NOTICE_TIME);
         self.site.service.state().is_down = was_down;
-        Ok(())
-    }
-
-    /// Gives one running member after the other the site's routes.
-    pub(super) fn activate(&mut self, activation: Activation) -> Result<(), Violation> {
-        let site = &mut self.site;
-        for index in 0..site.machines.len() {
-            let machine = &site.machines[index];
-            if activation == Activation::Restart && machine.is_present() {
-                site.kill(index);
-                site.start_machine(index)?;
-            } else if machine.node().is_some() {
-                let mirrors = site.mirrors();
-                site.finish(machine.spawn(|node| async move { node.set_mirrors(&mirrors) }));
-            }
-        }
         Ok(())
     }
 }

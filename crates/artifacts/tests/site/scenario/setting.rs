@@ -32,9 +32,12 @@ pub(crate) enum Setting {
     Timeouts,
     Offline,
     NoRoute,
+    PythonMirror,
+    OwnNames,
 }
 
 impl Setting {
+    /// All but those that only the scenarios of own packages use.
     pub(crate) const ALL: [Self; 30] = [
         Self::Host,
         Self::Path,

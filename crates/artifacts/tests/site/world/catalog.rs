@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use data_encoding::HEXLOWER;
+use data_encoding::{BASE64, HEXLOWER};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
+use sha2::{Digest as _, Sha256, Sha512};
 use straightway_testing::random_bytes;
 
 /// The versions of each repository.
@@ -205,6 +205,11 @@ pub(crate) fn sha256(bytes: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(bytes))
 }
 
+/// The digest of a tarball, as the page of its package states it.
+pub(crate) fn integrity(tarball: &File) -> String {
+    format!("sha512-{}", BASE64.encode(&Sha512::digest(&tarball.bytes)))
+}
+
 fn content(version: Version) -> Content {
     let Version { repository, number } = version;
     let family = if repository == Repository::Sibling { Repository::Model } else { repository };
@@ -244,7 +249,7 @@ fn content(version: Version) -> Content {
     }
 }
 
-fn manifest(config: &File, layer: &File) -> Vec<u8> {
+pub(super) fn manifest(config: &File, layer: &File) -> Vec<u8> {
     let descriptor = |media_type: &str, file: &File| json!({ "mediaType": media_type, "digest": format!("sha256:{}", file.digest), "size": file.bytes.len() });
     let manifest = json!({
         "schemaVersion": 2,

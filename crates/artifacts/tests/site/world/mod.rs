@@ -1,6 +1,7 @@
 //! What surrounds a site: the published versions, the service that has them, and time.
 pub(crate) mod catalog;
 pub(crate) mod key_collection;
+pub(crate) mod releases;
 pub(crate) mod service;
 pub(crate) mod time;
 pub(crate) mod wall_clock;

@@ -1,15 +1,14 @@
-//! A hub, an image registry and an npm registry in one server, at two addresses.
+//! A hub, an image registry, an npm registry and a Python index in one server, at two addresses.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_encoding::BASE64;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha512};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
-use super::catalog::{File, MANIFEST_TYPE, Repository, Version, sha256};
+use super::catalog::{File, MANIFEST_TYPE, Repository, Version, integrity, sha256};
+use super::releases::{Build, Kind, TEAM};
 use super::wall_clock::simulated;
 
 /// The login with which the operator warms the gated model.
@@ -22,6 +21,8 @@ pub(crate) const ROUTE_LOGIN: &str = "Bearer route";
 pub(crate) const NAMESAKE_BYTES: &[u8] = b"a file of the hub's namesake";
 /// The path of the npm registry. It has its own, because a node tells its mirrors' keys apart by their URLs.
 pub(crate) const NPM_PATH: &str = "/registry";
+/// The same for the Python index.
+pub(crate) const PYTHON_PATH: &str = "/python";
 const NAMESAKE_COMMIT: &str = "ffffffffffffffffffffffffffffffffffffffff";
 
 pub(crate) struct Service {
@@ -120,6 +121,8 @@ pub(crate) struct ServiceState {
     pub(crate) guest_refusals: usize,
     /// How often it was asked for the name of the own model.
     pub(crate) own_name_requests: usize,
+    /// The paths with a name of the team for which it was asked.
+    pub(crate) stranger_requests: Vec<String>,
 }
 
 impl Service {
@@ -174,6 +177,10 @@ impl ServiceState {
 
     fn answer(&mut self, asked: &Asked) -> Reply {
         let path = asked.target.split('?').next().unwrap_or_default().to_ascii_lowercase();
+        if path.contains(&format!("/{TEAM}")) {
+            self.stranger_requests.push(path.clone());
+            return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
+        }
         let found = Repository::ALL.into_iter().find_map(|repository| {
             Some((repository, path.split_once(&format!("/{}", repository.path()))?.1))
         });
@@ -311,9 +318,26 @@ impl ServiceState {
     }
 }
 
-/// The digest of a tarball, as the page of its package states it.
-pub(crate) fn integrity(tarball: &File) -> String {
-    format!("sha512-{}", BASE64.encode(&Sha512::digest(&tarball.bytes)))
+fn stranger(asked: &Asked, path: &str) -> Option<Reply> {
+    Kind::ALL.into_iter().flat_map(Kind::releases).find_map(|release| {
+        let (root, media_type) = match release.kind {
+            Kind::Npm => (NPM_PATH, "application/json"),
+            Kind::Wheel => (PYTHON_PATH, "text/html"),
+            Kind::Image => ("", MANIFEST_TYPE),
+        };
+        let path = path.strip_prefix(root)?;
+        let page = release.strangers_page(&format!("http://{}{root}", asked.field("host")?));
+        let digest = format!("sha256:{}", sha256(&page));
+        if path == release.page_path() || path.ends_with(&digest) {
+            let reply = Reply::ok(page).with(format!("content-type: {media_type}"));
+            return Some(match release.kind {
+                Kind::Image => reply.with(format!("docker-content-digest: {digest}")),
+                _ => reply,
+            });
+        }
+        let file = release.file(Build::Stranger);
+        (path == file.path).then(|| download(asked, &file))
+    })
 }
 
 fn namesake(rest: &str) -> Reply {

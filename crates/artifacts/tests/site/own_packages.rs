@@ -1,0 +1,116 @@
+//! A team reserves names and publishes packages and an image, while a stranger has the same names at the service.
+//!
+//! These have steps and a model of their own, because one name and version can have several builds.
+mod generate;
+mod model;
+mod run;
+
+use straightway_testing::rounds;
+
+use self::model::{Action, Answer};
+use self::run::{Step, Trouble, run};
+use crate::scenario::transfer::Medium;
+use crate::scenario::{Activation, CatchUp, Setup};
+use crate::world::releases::{Build, Kind, Release};
+use crate::{ONE_TEST, offline_site, variable};
+
+const RESERVE: Step = Step::Reserve(Activation::Reload);
+const TARBALL: Release = Release { kind: Kind::Npm, number: 0 };
+const WHEEL: Release = Release { kind: Kind::Wheel, number: 0 };
+
+#[test]
+fn published_files_outlast_the_scenarios_of_seeds() {
+    let _alone = ONE_TEST.lock();
+    let first = variable("SITE_SEED").unwrap_or(0);
+    let seeds = first..first + variable("SITE_SEEDS").unwrap_or(rounds(2, 60));
+    let failures = seeds.filter_map(|seed| {
+        let (setup, steps) = generate::generate(seed);
+        println!("seed {seed} fails: {}", run(setup, &steps).err()?);
+        Some(seed)
+    });
+    let limit = variable("SITE_FAILURES").unwrap_or(1).try_into().expect("a small number");
+    let failed: Vec<_> = failures.take(limit).collect();
+    assert!(failed.is_empty(), "seeds {failed:?} failed");
+}
+
+#[test]
+fn no_member_serves_its_hot_copy_of_a_strangers_tarball() {
+    // With four members, one holds no replica.
+    for reads_page in [false, true].into_iter().take(rounds(1, 2)) {
+        let mut steps: Vec<_> = (0..4).map(|pick| Step::Pull(pick, TARBALL, reads_page)).collect();
+        steps.extend([RESERVE, publish(0, TARBALL, Build::First)]);
+        passes(4, &steps);
+    }
+}
+
+#[test]
+fn a_member_that_has_missed_a_publication_drops_the_strangers_file() {
+    for catch_up in [CatchUp::BySnapshot, CatchUp::ByLog].into_iter().take(rounds(1, 2)) {
+        let steps = [
+            Step::Pull(2, WHEEL, false),
+            Step::Kill(2),
+            RESERVE,
+            publish(0, WHEEL, Build::First),
+            Step::Return(catch_up),
+        ];
+        passes(3, &steps);
+    }
+}
+
+#[test]
+fn of_two_builds_that_two_members_publish_at_once_one_is_refused() {
+    let [first, second] = [Build::First, Build::Second].map(|it| Action::Publish(TARBALL, it));
+    for events in (2..40).step_by(rounds(20, 2)) {
+        let race = Step::Interrupt(0, first, events, Trouble::Run(1, second));
+        let mut answers = passes(3, &[RESERVE, race]);
+        answers.sort();
+        assert_eq!(answers, [Answer::Done, Answer::OtherBytes], "after {events} events");
+    }
+}
+
+#[test]
+fn a_name_takes_other_bytes_only_after_its_removal() {
+    let again = publish(1, WHEEL, Build::Second);
+    let remove = Step::Run(2, Action::Remove(WHEEL));
+    let answers =
+        passes(rounds(2, 4), &[RESERVE, publish(0, WHEEL, Build::First), again, remove, again]);
+    assert_eq!(answers, [Answer::Done, Answer::OtherBytes, Answer::Done, Answer::Done]);
+}
+
+#[test]
+fn the_removal_of_a_strangers_version_leaves_no_own_one_unkept() {
+    let publication = Trouble::Run(0, Action::Publish(TARBALL, Build::First));
+    // Around these, `rm` stands between its look at the caches and that at the ledger.
+    for events in [4, 3, 5].into_iter().take(rounds(1, 3)) {
+        let race = Step::Interrupt(0, Action::Remove(TARBALL), events, publication);
+        passes(2, &[Step::Pull(1, TARBALL, true), RESERVE, race, Step::TryBackup(0)]);
+    }
+}
+
+#[test]
+fn nothing_is_published_without_the_room_to_keep_it() {
+    let answers = passes(1, &[RESERVE, Step::Fill, publish(0, TARBALL, Build::First)]);
+    assert_eq!(answers, [Answer::NoRoom]);
+}
+
+#[test]
+fn own_versions_are_kept_by_default_and_stay_own_in_a_backup() {
+    let releases = Kind::ALL.into_iter().flat_map(Kind::releases);
+    let mut steps: Vec<_> = releases.clone().map(|release| Step::Pull(0, release, true)).collect();
+    steps.push(RESERVE);
+    steps.extend(releases.map(|release| publish(0, release, Build::First)));
+    steps.extend([Step::Run(0, Action::Prune(None)), Step::Flood, Step::TryBackup(0)]);
+    passes(1, &steps);
+}
+
+fn publish(pick: usize, release: Release, build: Build) -> Step {
+    Step::Run(pick, Action::Publish(release, build))
+}
+
+/// Returns the answers to all commands.
+fn passes(members: usize, steps: &[Step]) -> Vec<Answer> {
+    let _alone = ONE_TEST.lock();
+    let setup = Setup { is_offline: false, ..offline_site(members) };
+    let steps = [&[Step::Use(Medium::File)][..], steps].concat();
+    run(setup, &steps).unwrap_or_else(|failure| panic!("{failure}"))
+}

@@ -1,0 +1,63 @@
+//! What is published according to the commands, without I/O.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::world::releases::{Build, Kind, Release};
+
+/// One state that the commands allow.
+pub(super) type Published = BTreeMap<Release, Build>;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Action {
+    /// An import without `--keep`.
+    Publish(Release, Build),
+    Remove(Release),
+    /// `prune --keep-last 1 --yes`, with or without a name.
+    Prune(Option<Kind>),
+    ExportKept,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Answer {
+    Done,
+    /// The file is published with other bytes.
+    OtherBytes,
+    NoRoom,
+    /// It has failed, or its end is unknown.
+    Failed(String),
+}
+
+/// The states after commands that have overlapped, and so take effect in either order. None is left if their answers are impossible.
+pub(super) fn after_all(
+    states: &BTreeSet<Published>,
+    ended: &[(Action, Answer)],
+) -> BTreeSet<Published> {
+    let follow = |states: BTreeSet<Published>, (action, answer): &(Action, Answer)| {
+        states.iter().flat_map(|state| after(state, *action, answer)).collect::<BTreeSet<_>>()
+    };
+    &ended.iter().fold(states.clone(), follow) | &ended.iter().rfold(states.clone(), follow)
+}
+
+fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
+    let without = |release: Release| {
+        let mut state = state.clone();
+        state.remove(&release);
+        state
+    };
+    let effects = match action {
+        Action::Publish(release, build) => {
+            let mut state = state.clone();
+            if *state.entry(release).or_insert(build) == build { vec![state] } else { Vec::new() }
+        }
+        Action::Remove(release) => vec![without(release)],
+        Action::Prune(Some(kind)) if kind.releases().iter().all(|it| state.contains_key(it)) => {
+            kind.releases().map(without).into_iter().chain([state.clone()]).collect()
+        }
+        Action::Prune(_) | Action::ExportKept => vec![state.clone()],
+    };
+    match answer {
+        Answer::Done => effects,
+        Answer::OtherBytes if !effects.is_empty() => Vec::new(),
+        Answer::OtherBytes | Answer::NoRoom => vec![state.clone()],
+        Answer::Failed(_) => [effects, vec![state.clone()]].concat(),
+    }
+}
