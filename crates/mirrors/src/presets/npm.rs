@@ -46,9 +46,11 @@ impl Preset for Npm {
         let login = vec![
             ClientSetting::NpmrcKey(key.clone()),
             ClientSetting::variable("pnpm_config__auth", pnpm_login.to_string()),
-            ClientSetting::variable("YARN_NPM_AUTH_TOKEN", token.text()),
-            ClientSetting::variable("YARN_NPM_ALWAYS_AUTH", "true"),
-            // The variable for a login of Yarn 1 holds for all registries, so it would send the token to the public one.
+            ClientSetting::variable("NPM_MIRROR_TOKEN", token.text()),
+            // Yarn's variables for a login hold for all registries, so they would send the token to others.
+            ClientSetting::Manual(format!(
+                "for Yarn 2 and later, in ~/.yarnrc.yml: npmRegistries: {{ \"{url}\": {{ npmAlwaysAuth: true, npmAuthToken: \"${{NPM_MIRROR_TOKEN:-}}\" }} }}"
+            )),
             ClientSetting::Manual(format!(
                 "for Yarn 1, in ~/.npmrc: {key}=TOKEN and always-auth=true"
             )),

@@ -33,7 +33,8 @@ const MAX_ANSWER_BYTES: usize = 1 << 20;
   eval \"$(straightway env --url https://cache.example:8443 --token-file team.token --ca-file ca.pem)\"")]
 pub(super) struct EnvArgs {
     /// File with the token for the clients, which is printed if a mirror needs it [default: the read token of ./straightway.toml]
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = path_parser())]
+    // `STRAIGHTWAY_TOKEN_FILE` is not read, because it usually names an admin token.
+    #[arg(long, value_name = "FILE", value_parser = path_parser())]
     token_file: Option<PathBuf>,
 }
 

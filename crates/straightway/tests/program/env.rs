@@ -113,10 +113,10 @@ fn a_laptop_gets_a_login_that_works_whatever_the_token_contains() {
     );
     let site = Site::start(&settings, token);
     let set = variables(site.on_laptop(&evaluated("--token-file team.token")));
-    assert_eq!([&set["HF_TOKEN"], &set["YARN_NPM_AUTH_TOKEN"]], [token; 2]);
+    assert_eq!([&set["HF_TOKEN"], &set["NPM_MIRROR_TOKEN"]], [token; 2]);
     assert_eq!(
         fs::read_to_string(&set["npm_config_globalconfig"]).unwrap(),
-        format!("//{}/npm/:_authToken=${{YARN_NPM_AUTH_TOKEN}}\n", site.node.data)
+        format!("//{}/npm/:_authToken=${{NPM_MIRROR_TOKEN}}\n", site.node.data)
     );
     assert!(site.origin.lines().is_empty() && !set.contains_key("SSL_CERT_FILE"));
     let without_quotes =

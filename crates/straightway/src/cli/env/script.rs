@@ -9,7 +9,7 @@ use crate::config::settings::Secret;
 use crate::mirror_list::ReadableMirror;
 
 /// The variable from which the generated `.npmrc` takes the token.
-const NPM_TOKEN_VARIABLE: &str = "YARN_NPM_AUTH_TOKEN";
+const NPM_TOKEN_VARIABLE: &str = "NPM_MIRROR_TOKEN";
 
 /// The settings of all clients. This is also the output of `--json`.
 #[derive(Default, Serialize)]
