@@ -89,21 +89,22 @@ impl Catalog {
         self.indexes.own_versions.get(repository).next().is_some()
     }
 
-    /// Returns the versions that `tag` has pointed to, newest first. If the model was imported from a local folder, returns only the tag's
-    /// newest imported version, so that clients never fall back to an upstream or outdated version.
+    /// Returns the versions that `tag` has pointed to, newest first. Under an own name, returns only own versions, and of a model or image
+    /// only the newest, so that clients never fall back to an upstream or outdated version. Clients of npm get the highest of them.
     pub(crate) fn tag_entries<'a>(
         &'a self,
         tag: &TagId,
     ) -> impl Iterator<Item = &'a TagEntry> + use<'a> {
         let repository = tag.0.clone();
         let is_own_name = self.is_own_name(&repository);
+        let has_blobs = repository.mirror.preset().is_none_or(Preset::has_blobs);
         let entries =
             self.state.content.tags.get(tag).into_iter().flat_map(TagHistory::newest_first);
         let visible_entries = entries.filter(move |entry| {
             !is_own_name
                 || self.item(&repository.version(entry.version.clone())).is_some_and(Item::is_own)
         });
-        visible_entries.take(if is_own_name { 1 } else { usize::MAX })
+        visible_entries.take(if is_own_name && has_blobs { 1 } else { usize::MAX })
     }
 
     /// Returns the tags that currently point to the version `id`.

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use straightway_ledger::{Item, Text};
 use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
@@ -259,14 +259,6 @@ pub(super) fn find_sites(
         record.clear_readers();
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let route = site.route().clone();
-        // An image that was built to be pushed has the node's own host in its name.
-        if let Some((_, name)) = record.repository.split_once('/')
-            && record.kind.shape() == ArtifactShape::Image
-            && route.reserves(name)
-            && image_name(&site, &record).is_none()
-        {
-            record.repository = String::from(name);
-        }
         let path = record.mirror.clone().unwrap_or_default();
         let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
             && record.index.is_none()

@@ -182,7 +182,7 @@ impl Artifacts {
             return Err(KeepError::Forbidden(ONLY_WHOLE_BUNDLES.to_owned()));
         }
         if mode == ImportMode::Artifacts {
-            own::admit(&self.keeps.ledger.read(), &mut listed.artifacts, rights)?;
+            own::admit(&mut listed.artifacts, rights)?;
         }
         let opening = listed.open(proxy, &self.keeps, operator, skips_missing, is_trusted);
         let mut bundle = Box::pin(opening).await?;
@@ -335,8 +335,6 @@ impl Artifacts {
                 Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
             }
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
-            // Another publication may have moved `latest` meanwhile.
-            own::reconcile(&self.keeps.ledger.read(), &mut bundle.artifacts)?;
             let report =
                 settle(&mut bundle, !lacks_room && request.purpose == ImportPurpose::Publish);
             let resolved_paths =
@@ -364,6 +362,11 @@ impl Artifacts {
                 RecordReason::Imported,
             );
             addition.files = paths.files.into_values().collect();
+            // The right to publish includes none to end a keep.
+            let hold = hold.filter(|hold| {
+                matches!(request.rights, ImportRights::All)
+                    || !is_held_longer(&self.keeps.ledger.read(), &addition.item, hold)
+            });
             let lock_additions = hold
                 .as_ref()
                 .map(|hold| lock_holds(&self.keeps.ledger.read(), &addition.item, hold, locks));
@@ -463,20 +466,23 @@ fn lock_holds(
     hold: &NewHold,
     locks: BTreeSet<String>,
 ) -> Vec<Addition> {
+    let holds = locks
+        .into_iter()
+        .map(|lock| NewHold { owner: HoldOwner::Lock(lock.into()), ..hold.clone() });
+    holds
+        .filter(|hold| !is_held_longer(ledger, id, hold))
+        .map(|hold| Addition { hold: Some(hold), ..Addition::to(id.clone()) })
+        .collect()
+}
+
+/// Whether the owner of `hold` already keeps `id` beyond its end.
+fn is_held_longer(ledger: &Ledger, id: &ItemId, hold: &NewHold) -> bool {
     let end = hold.length_ms.map_or(HoldEnd::Never, |length_ms| HoldEnd::At {
         time_ms: now_ms().saturating_add(length_ms),
         length_ms,
     });
-    let holds_longer = |owner: &HoldOwner| {
-        let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
-        holds.any(|existing_hold| existing_hold.owner == *owner && existing_hold.end > end)
-    };
-    let owners = locks.into_iter().map(|lock| HoldOwner::Lock(lock.into()));
-    let addition = |owner| Addition {
-        hold: Some(NewHold { owner, ..hold.clone() }),
-        ..Addition::to(id.clone())
-    };
-    owners.filter(|owner| !holds_longer(owner)).map(addition).collect()
+    let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
+    holds.any(|existing_hold| existing_hold.owner == hold.owner && existing_hold.end > end)
 }
 
 /// Builds the hold, the ledger entry that protects an imported version from eviction. The hold is named as `warm --keep` would name it, so

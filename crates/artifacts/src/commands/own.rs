@@ -3,7 +3,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use semver::Version;
 use straightway_ledger::{Action, Command, Discard, Item, LeaseId, Ledger, Removal, Text};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
 use straightway_proxy::clock::now_ms;
@@ -17,7 +16,6 @@ use crate::ledger::{Requester, SiteLedger};
 /// How long an import waits for an earlier one that publishes a file of the same name.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 const TURN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const LATEST: &str = "latest";
 
 /// What the caller of an import may add.
 #[derive(Clone, Copy)]
@@ -35,9 +33,8 @@ impl std::fmt::Debug for ImportRights<'_> {
     }
 }
 
-/// Makes the images of reserved and own names own ones, and refuses what the caller may not publish.
+/// Makes the images of reserved names own ones, and refuses what the caller may not publish.
 pub(super) fn admit(
-    ledger: &Ledger,
     artifacts: &mut [RecordWithMirror],
     rights: ImportRights<'_>,
 ) -> Result<(), KeepError> {
@@ -48,10 +45,7 @@ pub(super) fn admit(
         let route = site.route();
         let name = image_name(site, record).unwrap_or_else(|| record.repository.clone());
         let is_reserved = route.reserves(&name);
-        if is_image(record)
-            && !marked_names.contains(&record.repository)
-            && (is_reserved || ledger.is_own_name(&repository_of(site, record)))
-        {
+        if is_reserved && is_image(record) && !marked_names.contains(&record.repository) {
             record.is_own = true;
             record.is_local = true;
         }
@@ -64,6 +58,22 @@ pub(super) fn admit(
                     advice()
                 )));
             }
+            // Without a file, there would be no path to check.
+            if record.files.iter().all(|file| file.blob.is_none()) {
+                return Err(KeepError::Forbidden(format!(
+                    "only an admin token may import {}, because it has no files",
+                    record.name()
+                )));
+            }
+            // These would affect other names and other keeps.
+            record.aliases.clear();
+            record.locks.clear();
+            record.index = None;
+            for file in &mut record.files {
+                (file.folder, file.path) = (None, None);
+            }
+            // Only a backup may replace the description of a published version.
+            record.is_local = true;
             // An image's name may be spelled with the host of its registry, so ask for the path that clients use.
             let canonical = ArtifactRecord::new(record.kind, name.clone(), record.version.clone());
             let mut paths = record.files.iter().map(|file| canonical.path_of(file));
@@ -75,9 +85,6 @@ pub(super) fn admit(
                     route.settings.path
                 )));
             }
-            // These would affect other names and other keeps.
-            record.aliases.clear();
-            record.locks.clear();
         }
         if is_package(record) && record.is_local && !is_reserved {
             return Err(KeepError::Conflict(format!(
@@ -103,10 +110,8 @@ pub(super) fn reconcile(
     artifacts: &mut [RecordWithMirror],
 ) -> Result<(), KeepError> {
     let mut bundled = BTreeMap::new();
-    let mut highest = BTreeMap::new();
     for (site, record) in artifacts.iter_mut().filter(|(_, record)| is_package(record)) {
-        let repository = repository_of(site, record);
-        let id = repository.version(record.version.as_str());
+        let id = repository_of(site, record).version(record.version.as_str());
         let item = ledger.item(&id);
         let was_own = bundled.insert(id, record.is_own).or(item.map(Item::is_own));
         // The two would share one record, and a tarball's key.
@@ -123,21 +128,6 @@ pub(super) fn reconcile(
             take_over(record, &published)?;
         }
         stamp(record);
-        if record.tags.contains(LATEST) {
-            let entry = ledger.tag(&repository, LATEST).next();
-            let current = entry.filter(|_| ledger.is_own_name(&repository));
-            let current = current.and_then(|entry| Version::parse(&entry.version).ok());
-            let best = highest.entry(repository).or_insert(current);
-            *best = best.take().max(Version::parse(&record.version).ok());
-        }
-    }
-    // A fix of an old release must not become the version that clients get by default.
-    for (site, record) in artifacts.iter_mut().filter(|(_, record)| record.is_own) {
-        if let Some(best) = highest.get(&repository_of(site, record))
-            && Version::parse(&record.version).ok() < *best
-        {
-            record.tags.remove(LATEST);
-        }
     }
     Ok(())
 }

@@ -190,6 +190,12 @@ fn a_token_that_may_write_imports_only_reserved_names_below_its_paths() {
         site.forbids("writer", line);
     }
     site.forbids("ci", "import m --as huggingface:acme/m --repair");
+    let fields = [("authorization", "Bearer writer")];
+    let purge =
+        site.data().request("PURGE", "/huggingface/acme/m/resolve/main/weights", &fields, None);
+    assert_eq!(purge.unwrap().status, 403);
+    site.run("ci", "import m --as huggingface:acme/m --keep 1h");
+    assert!(site.run("admin", "ls huggingface:acme/m").contains("forever"));
 
     let mut plain = Client::connect(site.node.admin).unwrap();
     let answer = plain.request("POST", "/api/import", &[("authorization", "Bearer writer")], None);

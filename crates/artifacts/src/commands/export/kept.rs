@@ -100,7 +100,7 @@ pub(super) fn select_from_stored(
                 .or_insert_with(|| artifact.clone());
         } else if artifact.is_own() && artifact.is_default() {
             selection.warnings.push(format!(
-                "the own model {id} is left out, because it is not kept; import it with --keep"
+                "the own version {id} is left out, because it is not kept; import it with --keep"
             ));
         }
     }

@@ -16,7 +16,7 @@ use crate::inventory::Artifact;
 use crate::ledger::DAMAGED_LEDGER;
 
 pub(super) const LOST_RECORDS_WARNING: &str = "the ledger is lost, so imported versions are described by their files. The last stored commit of a model gets main, \
-    the only kept image of a repository gets its tags, and packages lack dates, dist-tags and requires-python; check the tags after the import, \
+    the only kept image of a repository gets its tags, and packages lack dates, dist-tags and requires-python. Each kept version of a reserved name counts as an own one, even if it came from the service; check versions and tags after the import, \
     and use straightway tag. Other kinds of packages and kept paths are left out, so keep them again before you release damaged-ledger";
 
 /// A tarball is read into memory.
