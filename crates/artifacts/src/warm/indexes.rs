@@ -3,6 +3,7 @@ use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use http::Uri;
 use parking_lot::Mutex;
 use straightway_mirrors::{ArtifactName, Preset};
 
@@ -101,14 +102,16 @@ impl IndexPlan {
         let mut spare_count = named_paths.len();
         let mut first_unknown = None;
         let mut first_unserved = None;
+        let mut first_guessed = None;
         for (position, url) in package.indexes.iter().enumerate() {
+            let stands_for = first_unserved.or(first_guessed);
             let location = self.locations.get(&(kind.about().name, url.clone()));
             let Some(location) = location else {
-                choice.add(named().chain([Candidate::new(&main_path, first_unserved)]));
+                choice.add(named().chain([Candidate::new(&main_path, stands_for)]));
                 continue;
             };
             if let Some(path) = location.path.as_ref().filter(|_| !location.is_guess) {
-                choice.add([Candidate::new(path, first_unserved)]);
+                choice.add([Candidate::new(path, stands_for)]);
                 choice.add(named().filter(|_| *path == main_path));
                 continue;
             }
@@ -119,17 +122,21 @@ impl IndexPlan {
                     first_unserved.get_or_insert(&**url);
                 }
                 spare_count = spare_count.saturating_sub(1);
+            } else if named_paths.is_empty() {
+                first_guessed.get_or_insert(&**url);
             }
             first_unknown.get_or_insert(&**url);
             // The main index waits for the lock's other indexes, so that it learns no name that one of them has.
             let is_last = position + 1 == package.indexes.len();
-            let main = (package.has_hashes() && is_last).then_some(&main_path);
+            let may_use_main = package.has_hashes()
+                || package.indexes.len() == 1 && has_public_path(url, is_python);
+            let main = (may_use_main && is_last).then_some(&main_path);
             let guesses = location.path.iter().chain(&location.offline_paths).chain(main);
             let mut candidates: Vec<_> =
                 named().chain(guesses.map(|path| Candidate::new(path, Some(&**url)))).collect();
             candidates.sort_by_key(|candidate| Reverse(common_end(url, &candidate.path)));
             choice.add(candidates);
-            let is_safe = package.has_hashes() || !location.offline_paths.is_empty();
+            let is_safe = may_use_main || !location.offline_paths.is_empty();
             if !is_safe && location.path.is_none() && (first_unserved.is_some() || is_last) {
                 choice.ends_at = Some(url);
                 break;
@@ -239,6 +246,13 @@ async fn locate(
     })
 }
 
+/// Whether `url` has the path of the public service, which the main mirror may get through another proxy.
+fn has_public_path(url: &str, is_python: bool) -> bool {
+    let public_path = if is_python { "/simple" } else { "" };
+    url.parse::<Uri>()
+        .is_ok_and(|url| url.host().is_some() && url.path().trim_end_matches('/') == public_path)
+}
+
 /// Counts the segments with which both `url` and `path` end.
 fn common_end(url: &str, path: &str) -> usize {
     let [in_url, in_path] = [url, path].map(|text| text.trim_end_matches('/').rsplit('/'));
@@ -300,8 +314,12 @@ mod tests {
             ("-i http://guess", false, "", "?/own/simple/"),
             ("-i http://guess", false, "/own/simple/", "/own/simple/"),
             ("-i http://guess", true, "", "?/own/simple/ ?/pypi/simple/"),
+            ("-x http://guess", false, "", "?/own/simple/ ?/pypi/simple/"),
             ("-i http://offline", false, "", "?/pypi/simple/"),
             ("-i http://other", false, "", "!"),
+            ("-i http://other/simple/", false, "", "?/pypi/simple/"),
+            ("-i http://other/team/simple/", false, "", "!"),
+            ("-x http://other/simple/", false, "", "!"),
             ("-i ./folder", false, "", "!"),
             ("-x ${INDEX}", false, "", "!"),
             ("-i HTTP://own", false, "", "/own/simple/"),

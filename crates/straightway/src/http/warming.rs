@@ -12,7 +12,6 @@ use straightway_artifacts::warm::{
 };
 use straightway_mirrors::{Preset, find_preset};
 use straightway_proxy::explain::{CHECK_COMMAND, EXPLAIN_HEADER};
-use straightway_proxy::route::HostPattern;
 use straightway_proxy::{Proxy, ProxyRequest};
 
 use super::authorize::{authorize, is_in_allow_clients};
@@ -95,10 +94,10 @@ pub(crate) fn with_locator<T>(
 ) -> T {
     let settings = &node.request_settings;
     let names = node.certificate.as_ref().map(ServedCertificate::names).unwrap_or_default();
-    let certified: Vec<HostPattern> = names.iter().filter_map(|name| name.parse().ok()).collect();
+    // A wildcard of the certificate also covers other servers of the company, such as its index.
     let is_own_name = |url: &Uri| {
-        is_served(url, &settings.hosts)
-            || certified.iter().any(|pattern| pattern.fits(url.host().unwrap_or_default()))
+        let host = url.host().unwrap_or_default();
+        is_served(url, &settings.hosts) || names.iter().any(|name| name.eq_ignore_ascii_case(host))
     };
     let public_url = settings.public_url.as_ref();
     work(&IndexLocator {

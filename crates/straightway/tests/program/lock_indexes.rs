@@ -7,6 +7,7 @@ use crate::lock_files::run;
 use crate::mirrors::Setup;
 use crate::origins::kinds::sha256;
 use crate::origins::{Origin, Reply};
+use crate::own_packages::archives::{tarball, wheel};
 
 const WHEEL: &str = "demo-1.0-py3-none-any.whl";
 const TARBALL: &str = "left/-/left-1.0.0.tgz";
@@ -186,4 +187,34 @@ fn an_offline_site_keeps_and_releases_a_lock_with_a_second_index() {
         assert!(run(&offline, "warm -f lock --keep forever", 0).contains("is kept"));
         assert!(run(&offline, "warm -f lock --keep 0", 0).contains("is released"));
     }
+}
+
+#[test]
+fn a_lock_with_own_packages_is_warmed_kept_and_exported() {
+    let site = Site::start();
+    site.setup.reload(&format!(
+        "host = 'cache.example'\npublic_url = 'https://corp.example/cache'\n{}",
+        routes(Some([&site.public, &site.team])).replace("path =", "own_names = ['acme']\npath =")
+    ));
+    let own_wheel = wheel("acme", "1.0", "py3-none-any", b"own");
+    let hash = sha256(&own_wheel.1);
+    for (name, bytes) in [own_wheel, tarball("acme", "1.0.0", b"own")] {
+        fs::write(site.setup.dir.path().join(&name), bytes).unwrap();
+        run(&site.setup, &format!("import {name}"), 0);
+    }
+    let packages = json!({
+        "node_modules/acme": { "version": "1.0.0", "resolved": "https://cache.example/npm/acme/-/acme-1.0.0.tgz" },
+        "node_modules/left": { "version": "1.0.0" },
+    });
+    for lock in [
+        format!("-i https://cache.example/pypi/simple\nacme==1.0 --hash=sha256:{hash}\ndemo==1.0"),
+        json!({ "lockfileVersion": 3, "packages": packages }).to_string(),
+    ] {
+        site.save(&lock);
+        run(&site.setup, "warm -f lock", 0);
+        run(&site.setup, "warm -f lock --keep 30d", 0);
+        assert!(site.export("-f lock").1.contains(":acme"));
+        assert!(run(&site.setup, "warm -f lock --keep 0", 0).contains("stays kept"));
+    }
+    assert_eq!(site.public.count(|asked| asked.target.contains("acme")), 0);
 }
