@@ -17,33 +17,38 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub(super) fn extract_secret(headers: &HeaderMap) -> Option<Cow<'_, [u8]>> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else { return None };
-    parse_secret(value.as_bytes())
+    Some(parse(value.as_bytes())?.1)
 }
 
-/// Extracts the tokens and passwords from all `Authorization` headers, including headers that a proxy has joined with commas.
+/// Extracts the tokens, user names and passwords from all `Authorization` headers, including headers that a proxy has joined with commas.
 pub(super) fn all_secrets(headers: &HeaderMap) -> impl Iterator<Item = Cow<'_, [u8]>> {
     let lines = headers.get_all(AUTHORIZATION).into_iter().map(http::HeaderValue::as_bytes);
     let values = lines.flat_map(|line| {
         let parts = line.split(|byte| *byte == b',').filter(move |part| part.len() < line.len());
         std::iter::once(line).chain(parts.map(<[u8]>::trim_ascii))
     });
-    values.filter_map(parse_secret)
+    values
+        .filter_map(parse)
+        .flat_map(|(user, secret)| user.map(Cow::Owned).into_iter().chain([secret]))
 }
 
-fn parse_secret(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+/// The user name, if there is one, and the token or password.
+type Login<'a> = (Option<Vec<u8>>, Cow<'a, [u8]>);
+
+fn parse(value: &[u8]) -> Option<Login<'_>> {
     let (scheme, credentials) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
     let credentials = credentials.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"Bearer") {
-        Some(credentials.into())
+        Some((None, credentials.into()))
     } else if scheme.eq_ignore_ascii_case(b"Basic") {
-        decode_password(credentials).map(Cow::Owned)
+        decode_basic(credentials)
     } else {
         None
     }
 }
 
-/// Decodes Base64-encoded `NAME:PASSWORD` and returns the password.
-fn decode_password(encoded: &[u8]) -> Option<Vec<u8>> {
+/// Decodes Base64-encoded `NAME:PASSWORD`.
+fn decode_basic(encoded: &[u8]) -> Option<Login<'static>> {
     // Convert URL-safe Base64, which Bazel sends, to the standard alphabet.
     let to_standard = |byte: &u8| match byte {
         b'-' => b'+',
@@ -53,7 +58,9 @@ fn decode_password(encoded: &[u8]) -> Option<Vec<u8>> {
     let mut credentials =
         BASE64.decode(encoded.iter().map(to_standard).collect::<Vec<_>>()).ok()?;
     let colon = credentials.iter().position(|byte| *byte == b':')?;
-    Some(credentials.split_off(colon + 1))
+    let password = credentials.split_off(colon + 1);
+    credentials.truncate(colon);
+    Some((Some(credentials), password.into()))
 }
 
 #[cfg(test)]

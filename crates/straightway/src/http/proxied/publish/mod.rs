@@ -50,7 +50,7 @@ impl PackageWrite {
     pub(super) fn of(route: &Route, parts: &Parts) -> Option<Self> {
         let preset = route.preset()?;
         match RecordKind::of(preset.about().name)? {
-            RecordKind::PyPi if parts.method == Method::POST && !is_search(route, parts) => {
+            RecordKind::PyPi if !parts.method.is_safe() && !is_search(route, parts) => {
                 Some(Self::PythonUpload)
             }
             RecordKind::Npm => {
