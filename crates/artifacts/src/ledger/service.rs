@@ -10,6 +10,7 @@ use straightway_cluster::timer::next_check;
 use straightway_ledger::{
     Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
 };
+use straightway_mirrors::ArtifactName;
 use straightway_proxy::Ownership;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::{ChangeCounter, Proxy, ResponseStore};
@@ -496,13 +497,16 @@ impl SiteLedger {
         self.copy.may_have_own_names() || self.is_behind() || self.expected.may_miss_any()
     }
 
-    /// Whether `repository` has an own version at one of the mirrors that pass `mirror_filter`.
+    /// Whether `name` has an own version at one of the mirrors that pass `mirror_filter`.
     pub(crate) async fn ownership(
         &self,
-        repository: &str,
+        name: &ArtifactName,
         mirror_filter: impl Fn(&Ledger, &MirrorId) -> bool,
     ) -> Ownership {
-        let is_current = self.wait_for_catch_up().await;
+        let repository = name.repository.as_str();
+        // Only a model can be published without a reservation, so no other request is worth delaying.
+        let is_current =
+            if name.kind.is_hub() { self.wait_for_catch_up().await } else { !self.is_behind() };
         let ledger = self.copy.read();
         let has_name = |mirror: &MirrorId| {
             ledger.is_own_name(&RepositoryId::new(mirror.clone(), repository))

@@ -171,7 +171,7 @@ impl RecordSource for Artifacts {
             mirror.preset() == Some(name.kind)
                 && has_own_names_of(ledger, mirror, route, &self.keeps.routes())
         };
-        Box::pin(self.ledger.ownership(&name.repository, is_relevant_mirror))
+        Box::pin(self.ledger.ownership(name, is_relevant_mirror))
     }
 
     fn belongs_to_route(&self, key: &str, route: &Route) -> bool {

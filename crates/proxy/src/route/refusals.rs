@@ -7,7 +7,7 @@ use straightway_mirrors::{Origin, Preset, UpstreamLocation};
 use super::aliases::normalize_host;
 use super::name_rules::{NamePattern, possible_names};
 use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
-use super::{Route, reading, spelling};
+use super::{MirrorRouting, Route, reading, spelling};
 
 impl RouteSettings {
     /// Parses a repository pattern from the setting `allow`, `deny` or `own_names`.
@@ -58,10 +58,18 @@ impl Route {
     }
 
     /// Returns every repository that the node or the service could take `target` to refer to.
-    pub(crate) fn repositories_in(&self, target: &PathAndQuery) -> Vec<String> {
+    pub(crate) fn repositories_in(&self, method: &Method, target: &PathAndQuery) -> Vec<String> {
         let Some(preset) = self.preset() else { return Vec::new() };
         let mut repositories = Vec::new();
-        for mut place in [true, false].into_iter().flat_map(|it| self.possible_places(target, it)) {
+        let mut places = self.possible_places(target, false);
+        // containerd names another registry in the query, and a read of a cached place goes to that registry alone.
+        let is_elsewhere = method.is_safe()
+            && target.query().is_some()
+            && matches!(self.locate(&target.clone().into(), ""), MirrorRouting::Cached(located) if located.place.host.is_some());
+        if !is_elsewhere {
+            places.extend(self.possible_places(target, true));
+        }
+        for mut place in places {
             // The hub redirects requests for small files to this folder.
             if let Some(path) = place.path.strip_prefix("api/resolve-cache/") {
                 place.path = path.to_owned();

@@ -39,6 +39,7 @@ mod origin_accounts;
 mod origin_logins;
 #[path = "../proxy/origins/mod.rs"]
 mod origins;
+mod own_names;
 mod own_packages;
 mod probe;
 #[path = "../process/mod.rs"]

@@ -136,8 +136,7 @@ impl MirrorFetch<'_> {
         let hub_request = self.hub_request?;
         let HubQuery::File(name) = &hub_request.question else { return None };
         // Only the hub states a commit. A gateway's page does not, and must stay able to revoke a login.
-        let stated_commit =
-            HubRequest::commit_of(headers)?;
+        let stated_commit = HubRequest::commit_of(headers)?;
         let commit = hub_request.commit().unwrap_or(stated_commit);
         let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
         let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;

@@ -48,7 +48,9 @@ impl MirrorService {
         if !self.may_have_own_names(&request.route) {
             return false;
         }
-        for repository in request.route.repositories_in(&request.original.path_and_query) {
+        for repository in
+            request.route.repositories_in(&request.method, &request.original.path_and_query)
+        {
             if self.is_own_name(&request.route, repository).await {
                 return true;
             }

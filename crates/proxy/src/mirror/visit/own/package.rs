@@ -1,4 +1,5 @@
 //! Answers for an own package. Its page lists lost files too, so that an install fails in place of taking an older version.
+use percent_encoding::percent_decode_str;
 use straightway_caching::Forward;
 use straightway_mirrors::{Digest, StorageForm};
 
@@ -32,7 +33,12 @@ impl OwnVisit<'_> {
             return Ok(mark_as_derived(finish(client, self.preset, page), None));
         }
         let place = &visit.mirror_request.located.place;
-        let Some((record, file)) = records.file_at(own_versions(records), place) else {
+        // Spelling out the paths of thousands of nightly builds would slow down each download.
+        let name = percent_decode_str(place.path.rsplit('/').next().unwrap_or_default())
+            .decode_utf8_lossy();
+        let mut versions = own_versions(records);
+        versions.retain(|record| record.artifact.files.iter().any(|file| file.name == name));
+        let Some((record, file)) = records.file_at(versions, place) else {
             return Ok(self.not_found(NOT_FOUND_MESSAGE));
         };
         let path = records.locate(&record.path_of(file)).ok_or(OriginError::OwnName)?;
