@@ -50,6 +50,7 @@ pages! {
     disks: "docs/guides/disks.md",
     monitoring: "docs/guides/monitoring.md",
     private_mirror: "docs/guides/private-mirror.md",
+    publishing: "docs/guides/publishing.md",
     reverse_proxy: "docs/guides/reverse-proxy.md",
     routine: "docs/guides/routine.md",
     artifacts: "docs/reference/artifacts.md",

@@ -51,7 +51,7 @@ impl Addresses {
     pub(super) fn text(&self, text: &str) -> String {
         let mut text = text.replace("127.0.0.1:3000", &self.stand_in);
         for (documented, port) in
-            [(8080, self.port), (8081, self.port + 1), (8085, 0), (8443, self.tls_port)]
+            [(8080, self.port), (8081, self.port + 1), (8085, 0), (8443, self.tls_port), (8444, 0)]
         {
             for host in [LOOPBACK, "localhost", "node", "cache.example", "10.0.0.1"] {
                 text = text.replace(&format!("{host}:{documented}"), &format!("{LOOPBACK}:{port}"));
