@@ -14,6 +14,8 @@ use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile};
 
+pub(crate) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+
 /// The static properties of a mirror preset.
 #[derive(Debug)]
 pub struct PresetInfo {
@@ -182,7 +184,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Builds a 403 response with `message`, in a format that the service's clients display to users.
     fn refusal(&self, _path: &str, message: &str) -> Response<String> {
-        forbidden("text/plain; charset=utf-8", format!("{message}\n"))
+        forbidden(PLAIN_TEXT, format!("{message}\n"))
     }
 
     /// Builds a 404 response with `message`, in a format that the service's clients display to users.
@@ -225,6 +227,12 @@ pub trait Preset: fmt::Debug + Sync {
     /// Whether the string is a valid version in an artifact name.
     fn is_version(&self, input: &str) -> bool {
         !input.contains('=') && input.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
+    }
+
+    /// Returns the normalized forms by which a rule may name this version of a package, beginning with the one that names no other.
+    /// Empty for a range or a tag.
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        plain_version(version).into_iter().collect()
     }
 
     /// The branch or tag that clients get by default, such as `main` or `latest`.
@@ -441,6 +449,24 @@ impl UpstreamLocation {
         let (host, path) = host_and_path.map_or((None, path), |(host, path)| (Some(host), path));
         Self { host, path: path.to_owned(), query: query.map(str::to_owned) }
     }
+}
+
+/// Returns `version` in lower case and without a leading `v`, unless it has the characters of a range.
+pub(crate) fn plain_version(version: &str) -> Option<String> {
+    let is_plain = version.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_+~:!/".contains(&byte));
+    let number = version.strip_prefix(['v', 'V']);
+    let number = number.filter(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
+    is_plain.then(|| number.unwrap_or(version).to_ascii_lowercase())
+}
+
+/// [`Preset::version_keys`] for versions with three numbers, of which the part after `+` tells no release from another.
+pub(crate) fn semantic_version_keys(version: &str) -> Vec<String> {
+    let is_numbered = |part: &str| part.starts_with(|first: char| first.is_ascii_digit());
+    let key = version.split('+').next().and_then(plain_version);
+    Vec::from_iter(
+        key.filter(|key| key.split('.').take_while(|part| is_numbered(part)).count() >= 3),
+    )
 }
 
 /// Builds a 403 response with `Cache-Control: no-store`.

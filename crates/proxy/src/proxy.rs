@@ -271,6 +271,12 @@ impl Proxy {
                     self.mirrors.answer_own_name(request, Some(body), StepSource::Cache).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
+            if matches!(request.method, http::Method::GET | http::Method::HEAD)
+                && let Some(message) =
+                    request.route.refusal_of_unjudged(&request.original.path_and_query)
+            {
+                return refuse(request, &message);
+            }
             let path = request.original.path_and_query.path();
             let post = request.route.read_only_post(&request.method, path);
             if let Some(ReadOnlyPost::LfsBatch(repository)) = post

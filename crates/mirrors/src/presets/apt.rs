@@ -54,6 +54,12 @@ impl Preset for Apt {
         ClientSetup::manual(address, login)
     }
 
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        // A file's name has no epoch.
+        let version = version.split_once(':').map_or(version, |(_, rest)| rest);
+        crate::preset::plain_version(version).into_iter().collect()
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;

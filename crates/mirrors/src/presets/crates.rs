@@ -69,6 +69,10 @@ impl Preset for Crates {
         ClientSetup::manual(address, login)
     }
 
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        crate::preset::semantic_version_keys(version)
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let subject_for = |name| self.repository_named(name).map(RequestedArtifact::for_repository);
         if let Some((name, version)) = parse_download_path(&location.path) {

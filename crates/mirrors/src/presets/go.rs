@@ -33,6 +33,10 @@ impl Preset for Go {
         true
     }
 
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        crate::preset::semantic_version_keys(version)
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = unescape_module_path(&percent_decode(&location.path));
         let parse_latest = || Some((path.strip_suffix("/@latest")?, ""));

@@ -124,6 +124,10 @@ impl Preset for Npm {
         })
     }
 
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        crate::preset::semantic_version_keys(version)
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         if let Some((name, version)) = parse_tarball_path(&path) {

@@ -1,12 +1,14 @@
 //! Python package indexes (PEP 503 and 691).
+use http::{Response, StatusCode};
+
 use super::pypi_table::{METADATA_SUFFIX, search_page};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search};
 use crate::preset::{
-    Origin, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
-    with_trailing_slash,
+    Origin, PLAIN_TEXT, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, parent,
+    percent_decode, plain_version, with_trailing_slash,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
@@ -149,6 +151,38 @@ impl Preset for PyPi {
             }
             _ => None,
         }
+    }
+
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        let Ok(parsed) = version.parse::<pep440_rs::Version>() else {
+            return Vec::from_iter(
+                plain_version(version).filter(|key| key.starts_with(char::is_numeric)),
+            );
+        };
+        // As for `==`, 1.0 is 1.0.0, and also names 1.0+cpu.
+        let mut release = parsed.release().to_vec();
+        while release.len() > 1 && release.last() == Some(&0) {
+            release.pop();
+        }
+        let exact = parsed.with_release(release);
+        let mut keys = vec![exact.to_string(), exact.without_local().to_string()];
+        keys.dedup();
+        keys
+    }
+
+    fn refusal(&self, path: &str, message: &str) -> Response<String> {
+        if !is_archive(path.trim_end_matches(METADATA_SUFFIX)) {
+            return forbidden(PLAIN_TEXT, format!("{message}\n"));
+        }
+        // uv prints this form, and HTTP/2 has no reason phrase.
+        let problem = serde_json::json!({ "title": "Forbidden", "status": 403, "detail": message });
+        forbidden("application/problem+json", problem.to_string())
+    }
+
+    fn absence(&self, _path: &str, message: &str) -> Response<String> {
+        let mut response = self.refusal("", message);
+        *response.status_mut() = StatusCode::NOT_FOUND;
+        response
     }
 
     fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {

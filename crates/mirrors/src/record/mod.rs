@@ -20,6 +20,7 @@ mod pypi;
 mod pypi_head;
 mod pypi_link;
 mod readers;
+mod releases;
 mod rules;
 mod stored;
 
@@ -32,12 +33,13 @@ pub use hub::{file_table, hub_response, own_commit};
 pub use hub_entries::description_in;
 pub use names::{encoded_path, is_safe_path};
 pub(crate) use names::{is_lower_hex, is_safe_relative_path};
-pub use npm::is_abbreviated;
+pub use npm::{is_abbreviated, version_sort_key};
 pub(crate) use npm::{tarball_name, to_recorded_entry};
 pub use page_choice::{StoredPage, choose_pages};
 pub use page_excerpt::{PageEntry, PageExcerpt};
 pub use page_writer::PageWriter;
 pub use readers::{Audience, FileReaders};
+pub use releases::{ReleaseDate, ReleaseList, ReleaseReader, parse_time};
 pub use rules::{KindRules, PackagePage, PageAddition, PageEdits, PageMergeMode};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 

@@ -19,6 +19,8 @@ use crate::presets::find_preset;
 /// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
 /// dominate the size of the stored records, and the tarball contains them anyway.
 const MAX_README_BYTES: usize = 4 << 10;
+/// npm prints one message for all refused versions, so it names only the highest ones.
+const MAX_NAMED_REFUSALS: usize = 20;
 /// The date of a version whose age nothing bounds. It passes no check for a minimum age.
 const UNKNOWN_DATE: &str = "9999-01-01T00:00:00.000Z";
 
@@ -52,6 +54,9 @@ struct PackageDocument {
     /// The latest possible date of each added or undated version.
     #[serde(skip)]
     latest_dates: BTreeMap<String, String>,
+    /// Whether no allowed version can take the place of `latest`.
+    #[serde(skip)]
+    lacks_latest: bool,
 }
 
 /// One version's metadata as JSON text. It is not parsed, because a package's versions can total tens of MiB, and ten times that when
@@ -294,7 +299,10 @@ impl PackagePage for PackageDocument {
         self.repair_dangling_tags();
     }
 
-    fn pass(&mut self, entry: PageEntry<'_>, _edits: &PageEdits) -> Option<Vec<u8>> {
+    fn pass(&mut self, entry: PageEntry<'_>, edits: &PageEdits) -> Option<Vec<u8>> {
+        if edits.refusals.contains_key(&entry.name) {
+            return None;
+        }
         let comma = if self.passed.is_empty() { "" } else { "," };
         let name = format!("{comma}{}:", json!(entry.name));
         let is_new = !self.versions.contains_key(&entry.name) && self.passed.insert(entry.name);
@@ -311,6 +319,9 @@ impl PackagePage for PackageDocument {
 
     // npm takes a version without a date for old enough, so each gets the latest date that it can have.
     fn complete(&mut self, edits: &PageEdits) -> bool {
+        if !edits.refusals.is_empty() {
+            self.restrict(&edits.refusals);
+        }
         let wants_dates = !is_abbreviated(edits.accept);
         if self.has_dates || !self.is_read || wants_dates && edits.is_substitute {
             for (number, date) in &self.latest_dates {
@@ -330,6 +341,7 @@ impl PackagePage for PackageDocument {
             self.versions.keys().chain(&self.passed).max_by_key(|number| {
                 (prerelease_label(number).next().is_none(), version_sort_key(number))
             })
+            && !self.lacks_latest
         {
             tags.entry("latest").or_insert(json!(latest_version));
         }
@@ -376,6 +388,40 @@ impl PackageDocument {
             self.tags.insert(tag.to_owned(), version.into());
         }
         is_newer
+    }
+
+    /// Moves the tags off the refused versions, and names those in `policyRestrictions`, whose message npm prints for a pin.
+    fn restrict(&mut self, refusals: &BTreeMap<String, String>) {
+        let latest = self.tags.get("latest").and_then(Value::as_str).map(version_sort_key);
+        self.repair_dangling_tags();
+        if let Some(latest) = latest.filter(|_| !self.tags.contains_key("latest")) {
+            let releases =
+                self.passed.iter().filter(|number| prerelease_label(number).next().is_none());
+            let older = releases.filter(|number| version_sort_key(number) < latest);
+            match older.max_by_key(|number| version_sort_key(number)) {
+                Some(number) => drop(self.tags.insert("latest".into(), json!(number))),
+                None => self.lacks_latest = true,
+            }
+        }
+        // The origin may be a mirror with rules of its own.
+        let mut restrictions = take_object(&mut self.others, "policyRestrictions");
+        let mut versions = take_object(&mut restrictions, "versions");
+        let name = self.others.get("name");
+        let stub = |number: &String| (number.clone(), json!({ "name": name, "version": number }));
+        versions.extend(refusals.keys().map(stub));
+        let mut sorted = Vec::from_iter(refusals);
+        sorted.sort_by_cached_key(|(number, _)| {
+            (prerelease_label(number).next().is_none(), version_sort_key(number))
+        });
+        let mut lines: Vec<_> = sorted.iter().rev().map(|(_, message)| message.as_str()).collect();
+        lines.dedup();
+        if lines.len() > MAX_NAMED_REFUSALS {
+            lines.truncate(MAX_NAMED_REFUSALS);
+            lines.push("it refuses more versions; request the tarball of one to see why");
+        }
+        lines.extend(restrictions.get("message").and_then(Value::as_str));
+        let restrictions = json!({ "message": lines.join("\n"), "versions": versions });
+        self.others.insert("policyRestrictions".into(), restrictions);
     }
 
     /// Repoints each dist-tag whose version is unavailable to the newest older version with the same pre-release label. Drops the tag if
@@ -433,9 +479,9 @@ pub(crate) fn tarball_name(version: &ArtifactRecord) -> String {
 }
 
 /// Returns a sort key in SemVer order. Invalid versions sort first, ordered by their numeric parts.
-fn version_sort_key(version: &str) -> (Option<Version>, Vec<u64>) {
+pub fn version_sort_key(version: &str) -> impl Ord + use<> {
     match Version::parse(version) {
-        Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::new()),
+        Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::<u64>::new()),
         Err(_) => {
             (None, version.split(['.', '-', '+']).filter_map(|part| part.parse().ok()).collect())
         }

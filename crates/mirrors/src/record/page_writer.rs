@@ -46,11 +46,11 @@ impl PageWriter {
             kind,
             page,
             recorded_names: recorded_names.collect(),
+            is_changed: !edits.refusals.is_empty(),
             edits,
             excerpt: PageExcerpt::new(kind),
             entries: CrcWriter::new(DeflateEncoder::new(Vec::new(), LEVEL)),
             hasher: Context::new(&SHA256),
-            is_changed: false,
             has_failed: false,
         }
     }

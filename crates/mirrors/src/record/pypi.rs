@@ -364,7 +364,8 @@ impl PackagePage for ProjectPage {
         let wants_json = edits.accept.contains("+json");
         let is_json = !entry.text.starts_with(b"<");
         let mut text = String::from(if wants_json && self.passed.count > 0 { "," } else { "" });
-        if is_json == wants_json && edits.offers(&metadata_link(&entry.link)) {
+        let refusal = edits.refusals.get(&entry.name);
+        if is_json == wants_json && refusal.is_none() && edits.offers(&metadata_link(&entry.link)) {
             text += &String::from_utf8_lossy(entry.text);
             if !is_json {
                 let _ = writeln!(text, "{}</a><br>", escape_html(&entry.name));
@@ -379,6 +380,9 @@ impl PackagePage for ProjectPage {
                 self.passed.has_lost_metadata |= !edits.offers(url);
                 edits.offers(url)
             });
+            if let Some(reason) = refusal {
+                link.yank(reason);
+            }
             if wants_json {
                 text += &Value::from(link.json()).to_string();
             } else {

@@ -136,6 +136,18 @@ impl PageLink {
         }
     }
 
+    /// Makes installers pass over the file. For a pin, they print `reason`, and request the file.
+    pub(super) fn yank(&mut self, reason: &str) {
+        let forms = [(&mut self.json_entry, "yanked"), (&mut self.html_attributes, "data-yanked")];
+        for (entry, name) in forms {
+            if let Some(entry) = entry {
+                let mut fields = entry.fields();
+                fields.insert(name.into(), reason.into());
+                *entry = fields.into_iter().collect();
+            }
+        }
+    }
+
     /// Stops advertising the link's `.metadata` file unless `should_retain` accepts that file's URL.
     pub(super) fn retain_metadata(&mut self, should_retain: &mut dyn FnMut(&str) -> bool) {
         let metadata_url = metadata_link(&self.url);

@@ -1,5 +1,5 @@
 //! [`KindRules`] and [`PackagePage`]: all that differs between the records of models, images and packages.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::Response;
 
@@ -82,6 +82,8 @@ pub struct PageEdits {
     pub additions: Vec<PageAddition>,
     /// If set, the sources' other links are dropped.
     pub available_links: Option<BTreeSet<String>>,
+    /// The entries that clients must pass over, by [name](PageEntry::name), with the reason for a client that has pinned one.
+    pub refusals: BTreeMap<String, String>,
 }
 
 /// A recorded version that a page is to list.

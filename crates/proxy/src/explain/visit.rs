@@ -13,6 +13,7 @@ use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
+use crate::mirror::visit::RefusalMessage;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -49,8 +50,7 @@ pub(super) async fn explain(
             {
                 return failure_finding;
             }
-            let refusal = request.route.refusal(&request.original.path_and_query, false);
-            let error = refusal.filter(|_| reason == Some(Reason::Denied));
+            let error = response.head.extensions_mut().remove().map(|RefusalMessage(text)| text);
             RequestPrediction { error, ..explainer.prediction(request, served, reason) }
         }
         Err(error) => dry_run

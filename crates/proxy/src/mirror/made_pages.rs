@@ -40,6 +40,7 @@ pub(super) struct MadePages {
     /// These writers may wait for a service, so they must not hold up the pages of an outage.
     online_permits: Semaphore,
     other_permits: Semaphore,
+    filter_permits: Semaphore,
 }
 
 #[derive(Debug)]
@@ -102,6 +103,7 @@ impl Default for MadePages {
             pages: TableCache::default(),
             online_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
             other_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
+            filter_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
         }
     }
 }
@@ -142,6 +144,18 @@ impl MadePages {
             self.pages.remove((key, plan.purpose));
         }
         Some(page)
+    }
+
+    /// Makes a page that the caller remembers.
+    pub(super) async fn write(&self, writer: PageWriter, source: PageSource) -> Option<MadePage> {
+        let _permit = self.filter_permits.acquire().await;
+        write_page(writer, vec![source], PagePurpose::Online).await
+    }
+}
+
+impl MadePage {
+    pub(super) fn has_signed_links(&self) -> bool {
+        self.expires_at.is_some()
     }
 }
 
@@ -193,7 +207,7 @@ impl PageSource {
     }
 
     /// Passes the text to `on_chunk` on another thread, because a long page would delay this thread's clients.
-    async fn read<T: Send + 'static>(
+    pub(super) async fn read<T: Send + 'static>(
         mut self,
         mut state: T,
         on_chunk: fn(&mut T, &[u8]),

@@ -44,6 +44,8 @@ pub(super) struct ResultCaches {
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
     pub(super) unmodified_pages: BoundedTable<bool, 8192>,
+    /// The versions and files that `min_age` allows, so that a hit reads no page.
+    pub(super) old_enough: BoundedTable<(), 65_536>,
 }
 
 /// A computed value that can be cached in [`ResultCache`].

@@ -538,7 +538,7 @@ fn page_request(
 }
 
 /// Builds an internal `GET` for `target` on the client's mirror route.
-fn internal_request(
+pub(super) fn internal_request(
     client_request: &ProxyRequest,
     credentials: Option<&HeaderValue>,
     target: &str,

@@ -10,6 +10,7 @@ mod pages;
 mod passed;
 mod registry;
 mod response;
+pub(super) mod rules;
 pub(super) mod substitutes;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, CACHE_CONTROL, RANGE, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response};
+use hyper::ext::ReasonPhrase;
 use straightway_mirrors::{Client, FreshnessClass, Origin, Preset, StorageForm};
 
 use self::passed::BypassHandler;
@@ -48,6 +50,8 @@ use crate::upstream::{FromBackup, OriginError, StatusClass};
 
 /// How long to wait for an unresponsive origin before serving a stale response. Some clients give up after ten seconds.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// Reverse proxies limit the size of a response's head.
+const MAX_REASON_PHRASE_CHARS: usize = 512;
 /// The range and conditional headers that are applied to a shared body. Date conditions are excluded, because a body shared by several URLs
 /// has no meaningful modification date.
 const RANGE_AND_ETAG_HEADERS: [&str; 3] = ["range", "if-range", "if-none-match"];
@@ -113,35 +117,49 @@ impl MirrorService {
             if let Some(response) = answer_without_origin(request, false) {
                 return Ok(response);
             }
-            // Skip this check for another member, which only requests individual cache entries.
-            if !request.client.is_member && self.is_about_own_name(request).await {
-                return self.answer_own_name(request, None, source).await;
+            // The member that has the client applies the rules.
+            if !request.client.is_member && request.route.filters_versions() {
+                return self.serve_filtered(request, preset, source).await;
             }
-            let mut located = match locate(request) {
-                MirrorRouting::Cached(located) => *located,
-                MirrorRouting::Forwarded => {
-                    let visit = BypassHandler { mirrors: self, client: request, preset, source };
-                    return Box::pin(visit.answer()).await;
-                }
-                MirrorRouting::Refused(host) => {
-                    if let Some(file) = Box::pin(self.file_of_other_site(request, &source)).await {
-                        return Ok(finish(request, preset, file));
-                    }
-                    let error_response =
-                        preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
-                    return Ok(local_response(request, preset, error_response, Reason::OwnAnswer));
-                }
-            };
-            if !request.client.is_member
-                && let Some(ties) = preset.ties(&located.place.path)
-            {
-                if matches!(source, StepSource::Cache) {
-                    return self.serve_with_index(request, preset, located, ties).await;
-                }
-                self.add_known_listing(request, &mut located, &ties);
-            }
-            self.serve_resource(request, preset, located, source).await
+            self.serve_unfiltered(request, preset, source).await
         })
+    }
+
+    /// Answers a request that the rules do not refuse by its path, with all versions on its page.
+    async fn serve_unfiltered(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        source: StepSource,
+    ) -> MirrorResult {
+        // Skip this check for another member, which only requests individual cache entries.
+        if !request.client.is_member && self.is_about_own_name(request).await {
+            return self.answer_own_name(request, None, source).await;
+        }
+        let mut located = match locate(request) {
+            MirrorRouting::Cached(located) => *located,
+            MirrorRouting::Forwarded => {
+                let visit = BypassHandler { mirrors: self, client: request, preset, source };
+                return Box::pin(visit.answer()).await;
+            }
+            MirrorRouting::Refused(host) => {
+                if let Some(file) = Box::pin(self.file_of_other_site(request, &source)).await {
+                    return Ok(finish(request, preset, file));
+                }
+                let error_response =
+                    preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
+                return Ok(local_response(request, preset, error_response, Reason::OwnAnswer));
+            }
+        };
+        if !request.client.is_member
+            && let Some(ties) = preset.ties(&located.place.path)
+        {
+            if matches!(source, StepSource::Cache) {
+                return self.serve_with_index(request, preset, located, ties).await;
+            }
+            self.add_known_listing(request, &mut located, &ties);
+        }
+        self.serve_resource(request, preset, located, source).await
     }
 
     /// Serves an imported file whose path names an upstream host that this mirror does not allow. Such a path comes from the node that
@@ -238,15 +256,29 @@ pub(crate) fn answer_without_origin(
         return Some(local_response(request, preset, response, Reason::OwnAnswer));
     }
     let message = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
-    Some(local_response(request, preset, preset.refusal(client.path, &message), Reason::Denied))
+    refuse(request, &message).ok()
 }
 
 /// Answers 403 in the form that the mirror's clients show.
 pub(crate) fn refuse(request: &ProxyRequest, message: &str) -> MirrorResult {
     let preset = request.preset().ok_or(ProxyError::NotStored)?;
-    let refusal = preset.refusal(as_client(request, "").path, message);
+    let mut refusal = preset.refusal(as_client(request, "").path, message);
+    refusal.extensions_mut().insert(RefusalMessage(message.to_owned()));
+    // pip, pnpm and Yarn print nothing but the status line.
+    let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
+    let phrase =
+        "Forbidden: ".chars().chain(message.chars().take(MAX_REASON_PHRASE_CHARS).map(printable));
+    if !preset.has_blobs()
+        && let Ok(phrase) = ReasonPhrase::try_from(phrase.collect::<String>())
+    {
+        refusal.extensions_mut().insert(phrase);
+    }
     Ok(local_response(request, preset, refusal, Reason::Denied))
 }
+
+/// Response extension that tells `explain` why a rule refuses the request.
+#[derive(Debug, Clone)]
+pub(crate) struct RefusalMessage(pub(crate) String);
 
 impl<'a> MirrorHandler<'a> {
     /// Creates the state for handling one request. If another cluster member sent the request, the second value says which cache entry it

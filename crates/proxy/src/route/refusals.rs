@@ -2,24 +2,45 @@
 use http::uri::PathAndQuery;
 use http::{Method, Response, Uri};
 use straightway_mirrors::record::RecordKind;
-use straightway_mirrors::{Origin, Preset, UpstreamLocation};
+use straightway_mirrors::{Origin, Preset, StorageForm, UpstreamLocation};
 
 use super::aliases::normalize_host;
-use super::name_rules::{NamePattern, possible_names};
+use super::deny_list::DenyList;
+use super::judge::{PackageRules, Release};
+use super::name_pattern::NamePattern;
+use super::name_rules::{possible_names, sanitize_name};
 use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
 use super::{MirrorRouting, Route, reading, spelling};
 
 impl RouteSettings {
-    /// Parses a repository pattern from the setting `allow`, `deny` or `own_names`.
+    /// Parses a repository pattern from the setting `allow` or `own_names`.
     ///
     /// # Errors
     /// Returns a user-facing message if the pattern is invalid or the route is not a mirror.
     #[doc(hidden)]
     pub fn name_pattern(&self, input: &str) -> Result<NamePattern, String> {
-        let preset_and_origin =
-            self.mirror.as_ref().and_then(|mirror| Some((mirror.preset, origin_of(self, mirror)?)));
-        let (preset, origin) = preset_and_origin.ok_or("the route is no mirror; leave this out")?;
+        let (preset, origin) = self.preset_and_origin()?;
         NamePattern::new(preset, origin, input)
+    }
+
+    /// Like [`Self::name_pattern`], for `deny` and `except`, where a package may have a version.
+    #[doc(hidden)]
+    pub fn version_pattern(&self, input: &str) -> Result<NamePattern, String> {
+        let (preset, origin) = self.preset_and_origin()?;
+        NamePattern::with_version(preset, origin, input)
+    }
+
+    /// Parses the text of a `deny_file`. An error has the number of the line.
+    #[doc(hidden)]
+    pub fn deny_list(&self, text: &str) -> Result<DenyList, (usize, String)> {
+        let (preset, origin) = self.preset_and_origin().map_err(|message| (1, message))?;
+        DenyList::parse(preset, origin, text)
+    }
+
+    fn preset_and_origin(&self) -> Result<(&'static dyn Preset, Origin<'_>), String> {
+        let both =
+            self.mirror.as_ref().and_then(|mirror| Some((mirror.preset, origin_of(self, mirror)?)));
+        both.ok_or_else(|| "the route is no mirror; leave this out".to_owned())
     }
 }
 
@@ -31,6 +52,48 @@ impl Route {
         let rules = mirror.rules.as_ref()?;
         let places = self.possible_places(target, is_forwarded);
         places.iter().find_map(|place| rules.refusal(mirror.preset, place))
+    }
+
+    /// Returns the message with which `deny` or `deny_file` refuses this version of a repository at the route's origin.
+    pub fn denial(&self, repository: &str, version: Option<&str>) -> Option<String> {
+        let verdict =
+            self.rules_of(repository)?.judge(Release { version, ..Release::default() }, 0);
+        Some(verdict.err()?.message)
+    }
+
+    pub(crate) fn rules_of<'a>(&'a self, repository: &'a str) -> Option<PackageRules<'a>> {
+        let mirror = self.settings.mirror.as_ref()?;
+        Some(mirror.rules.as_ref()?.of_package(mirror.preset, repository, true))
+    }
+
+    /// Whether the route may have to take versions off its pages, or refuse them by their dates.
+    pub(crate) fn filters_versions(&self) -> bool {
+        self.settings.mirror.as_ref().is_some_and(|mirror| {
+            mirror.rules.as_ref().is_some_and(|rules| {
+                rules.min_age.is_some() || rules.deny_list.is_some() || !rules.deny.is_empty()
+            }) && mirror.preset.has_index_pages()
+        })
+    }
+
+    /// Returns an error message if the read of `target`, which would go to the service unchanged, could bring a refused version.
+    pub(crate) fn refusal_of_unjudged(&self, target: &PathAndQuery) -> Option<String> {
+        let preset = self.preset().filter(|_| self.filters_versions())?;
+        let path = spelling::path(target.path().strip_prefix(&self.settings.path)?);
+        // npm reads a document again before it changes it, and must get all versions.
+        let is_document = preset
+            .classify(&path, "")
+            .is_some_and(|it| matches!(it.form, StorageForm::Document(_)));
+        let is_setting = path.strip_prefix("-/package/").is_some_and(|rest| !rest.contains("/-/"));
+        if (is_document || is_setting) && spelling::has_no_dot_segments(&path) {
+            return None;
+        }
+        let mut names = self.repositories_in(&Method::GET, target).into_iter();
+        let name =
+            names.find(|name| self.rules_of(name).is_some_and(|rules| rules.may_refuse()))?;
+        Some(format!(
+            "this mirror has rules for the versions of {}, and cannot apply them to this path; use the usual one",
+            sanitize_name(&name)
+        ))
     }
 
     /// Whether the route has the setting `own_names`.

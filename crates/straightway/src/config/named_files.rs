@@ -10,9 +10,10 @@ use super::{encoding, token_file};
 
 /// The configuration keys, top-level or inside a table, whose value is the path of a token file.
 const TOKEN_KEYS: [&str; 4] = ["token_file", "read_token_file", "cluster_secret_file", "file"];
-/// The configuration keys whose value is the path of a certificate, a private key or a file with origin credentials.
-const OTHER_FILE_KEYS: [&str; 7] = [
+/// The configuration keys whose value is the path of a certificate, a private key, a file with origin credentials or a list of denied names.
+const OTHER_FILE_KEYS: [&str; 8] = [
     "credentials_file",
+    "deny_file",
     "tls_cert",
     "tls_key",
     "origin_ca_file",

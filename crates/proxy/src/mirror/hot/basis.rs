@@ -111,6 +111,12 @@ impl ResponseDependencies {
         self.watches.extend(watches);
     }
 
+    /// Ends the reuse at `end_ms`, in Unix milliseconds.
+    pub(in crate::mirror) fn end_at(&mut self, end_ms: u64) {
+        let lifetime = Duration::from_millis(end_ms.saturating_sub(now().unix_ms()));
+        self.lifetime = self.lifetime.into_iter().chain([lifetime]).min();
+    }
+
     /// Records that the response is the package index `index`, and limits its reuse to `lifetime`, if given.
     pub(in crate::mirror) fn set_served_index(
         &mut self,

@@ -229,6 +229,9 @@ impl FetchAhead {
             self.install.plan.lock().note_free(guess);
             return Ok(());
         }
+        if !self.mirrors.is_old_enough(request, &located.place).await {
+            return Ok(());
+        }
         // The digest is then taken from that document, although the client has not read it yet.
         if let Some((request, document)) =
             guess.listed_in.as_ref().and_then(|item| self.request_for(item))

@@ -9,7 +9,7 @@
 //!
 //! A [`PagePlan`] names the inputs of a page. It is cheap, and is made again whenever the cache changes. The page itself is made again only
 //! if its plan has changed.
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -458,6 +458,7 @@ impl MirrorHandler<'_> {
             is_substitute: false,
             additions: Vec::new(),
             available_links: None,
+            refusals: BTreeMap::new(),
         }
     }
 

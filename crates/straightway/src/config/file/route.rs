@@ -2,6 +2,7 @@
 mod bucket;
 mod headers;
 mod mirror;
+mod rules;
 mod transport;
 
 use std::ops::Range;
@@ -10,8 +11,7 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use straightway_mirrors::record::RecordKind;
-use straightway_proxy::route::{FailoverPolicy, NamePattern, PathPattern};
+use straightway_proxy::route::{FailoverPolicy, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -52,33 +52,12 @@ const KEYS: &[(&str, ValueParser)] = &[
             }
         }
     }),
-    ("allow", |route, value, found| {
-        let patterns = read_name_patterns(route, "allow", value, found);
-        if value.get_ref().as_array().is_some_and(|list| list.is_empty()) {
-            found.add_warning(
-                &value.span(),
-                "an empty list allows nothing; leave the key out to allow all",
-            );
-        }
-        if let Some(mirror) = &mut route.mirror {
-            mirror.rules.get_or_insert_default().allow = Some(patterns);
-        }
-    }),
-    ("deny", |route, value, found| {
-        let patterns = read_name_patterns(route, "deny", value, found);
-        if let Some(mirror) = route.mirror.as_mut().filter(|_| !patterns.is_empty()) {
-            mirror.rules.get_or_insert_default().deny = patterns;
-        }
-    }),
-    ("own_names", |route, value, found| {
-        let patterns = read_name_patterns(route, "own_names", value, found);
-        let Some(mirror) = route.mirror.as_mut().filter(|_| !patterns.is_empty()) else { return };
-        if RecordKind::of(mirror.preset.about().name).is_none() {
-            let message = "own_names needs a mirror of the kind huggingface, docker, pypi or npm; use deny to keep a name from another one";
-            found.add_error(&value.span(), message);
-        }
-        mirror.rules.get_or_insert_default().own = patterns;
-    }),
+    ("allow", rules::read_allow),
+    ("deny", rules::read_deny),
+    ("deny_file", rules::read_deny_file),
+    ("min_age", rules::read_min_age),
+    ("except", rules::read_except),
+    ("own_names", rules::read_own_names),
     ("allow_clients", read_allow_clients),
     ("web", |route, value, found| {
         parse_into(&mut route.web, value, found, |text| parse_bool(text).map(Some));
@@ -399,33 +378,6 @@ fn read_next_origin(
             _ => findings.add_error(&span, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
         }
     }
-}
-
-fn read_name_patterns(
-    route: &RouteSettings,
-    key: &str,
-    value: &Value<'_>,
-    findings: &mut ConfigFindings<'_>,
-) -> Vec<NamePattern> {
-    if route.mirror.is_none() {
-        let message = format!(
-            "{key} lists models, images or packages, and needs mirror; for addresses, write allow_clients"
-        );
-        findings.add_error(&value.span(), message);
-        return Vec::new();
-    }
-    let read = |text: &str| match text.parse::<Network>() {
-        Ok(_) => Err(format!(
-            "{key} lists models, images or packages; for addresses, write allow_clients"
-        )),
-        Err(_) => route.name_pattern(text),
-    };
-    let texts = read_strings(value, findings).into_iter();
-    texts
-        .filter_map(|(text, span)| {
-            read(&text).map_err(|message| findings.add_error(&span, message)).ok()
-        })
-        .collect()
 }
 
 fn read_allow_clients(

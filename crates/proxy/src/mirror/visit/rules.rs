@@ -1,0 +1,216 @@
+//! Applies the rules for versions to the pages and files of npm and Python. A denial by the path alone has been applied before.
+//!
+//! Clients try no other version after a 403, so the page has to steer them. Lock files skip the page, so each file is judged too. Pages
+//! are stored whole, and are filtered last, whether they come from the service, from records or from a substitute.
+mod dates;
+mod files;
+mod pages;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::Response;
+use http::header::CONTENT_TYPE;
+use straightway_mirrors::record::{RecordKind, RecordReason, ReleaseList};
+use straightway_mirrors::{Preset, RequestedArtifact, Resource, StorageForm, UpstreamLocation};
+
+pub(in crate::mirror) use self::pages::FilteredPage;
+use super::response::{as_client, local_response};
+use super::{locate, refuse};
+use crate::error::ProxyError;
+use crate::mirror::fields::forbid_storing;
+use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::reader::MirrorReader;
+use crate::mirror::recorded::RecordReader;
+use crate::mirror::service::MirrorService;
+use crate::mirror::steps::{MirrorResult, StepSource};
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::route::{LocatedResource, MirrorRouting, PackageRules, spelling};
+
+/// A request for a package of which the rules may refuse versions.
+struct RuledVisit<'a> {
+    mirrors: &'a Arc<MirrorService>,
+    client: &'a Arc<ProxyRequest>,
+    preset: &'static dyn Preset,
+    kind: RecordKind,
+    source: &'a StepSource,
+    place: &'a UpstreamLocation,
+    subject: &'a RequestedArtifact,
+    rules: PackageRules<'a>,
+}
+
+impl MirrorService {
+    /// Like [`Self::serve_unfiltered`], at a route that [filters versions](crate::Route::filters_versions).
+    pub(super) fn serve_filtered<'a>(
+        self: &'a Arc<Self>,
+        client: &'a Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        source: StepSource,
+    ) -> BoxFuture<'a, MirrorResult> {
+        Box::pin(async move {
+            let routing = locate(client);
+            let place = if let MirrorRouting::Cached(located) = &routing {
+                located.place.clone()
+            } else {
+                let path = spelling::path(as_client(client, "").path).into_owned();
+                UpstreamLocation { host: None, path, query: None }
+            };
+            if matches!(routing, MirrorRouting::Forwarded)
+                && let Some(message) =
+                    client.route.refusal_of_unjudged(&client.original.path_and_query)
+                && !self.is_about_own_name(client).await
+            {
+                return refuse(client, &message);
+            }
+            let subject = preset.subject(&place);
+            let visit =
+                subject.as_ref().and_then(|it| RuledVisit::new(self, client, &source, &place, it));
+            match (visit, routing) {
+                (Some(visit), MirrorRouting::Cached(located)) => visit.answer(&located).await,
+                (Some(visit), MirrorRouting::Forwarded) if place.path.ends_with("/dist-tags") => {
+                    visit.answer_tags().await
+                }
+                _ => self.serve_unfiltered(client, preset, source.clone()).await,
+            }
+        })
+    }
+
+    /// Whether `min_age` lets the node fetch the file at `place` ahead of a client. This also fetches its date.
+    pub(in crate::mirror) async fn is_old_enough(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        place: &UpstreamLocation,
+    ) -> bool {
+        let preset = request.preset().filter(|_| request.route.filters_versions());
+        let Some(subject) = preset.and_then(|preset| preset.subject(place)) else { return true };
+        match RuledVisit::new(self, request, &StepSource::Cache, place, &subject) {
+            Some(visit) => visit.refusal_of(subject.version.as_deref()).boxed().await.is_none(),
+            None => true,
+        }
+    }
+}
+
+impl<'a> RuledVisit<'a> {
+    /// Returns `None` if no rule concerns the package's versions.
+    fn new(
+        mirrors: &'a Arc<MirrorService>,
+        client: &'a Arc<ProxyRequest>,
+        source: &'a StepSource,
+        place: &'a UpstreamLocation,
+        subject: &'a RequestedArtifact,
+    ) -> Option<Self> {
+        let preset = client.preset()?;
+        let kind = RecordKind::of(preset.about().name)?;
+        let rules = client.route.rules_of(&subject.repository).filter(PackageRules::may_refuse)?;
+        Some(Self { mirrors, client, preset, kind, source, place, subject, rules })
+    }
+
+    async fn answer(&self, located: &LocatedResource) -> MirrorResult {
+        let Resource { form, accept, .. } = located.resource;
+        let is_document = matches!(form, StorageForm::Document(_));
+        let version = self.subject.version.as_deref();
+        if (!is_document || self.kind == RecordKind::Npm && version.is_some())
+            && let Some(refusal) = self.refusal_of(version).boxed().await
+        {
+            return refusal;
+        }
+        let response = self.unfiltered(self.client).await?;
+        // A dry run has no bodies.
+        if !is_document
+            || version.is_some()
+            || self.is_dry_run()
+            || !matches!(response.head.status().as_u16(), 200 | 304)
+        {
+            return Ok(response);
+        }
+        let tag = self.place.path.strip_prefix(&self.subject.repository);
+        match tag.and_then(|rest| rest.strip_prefix('/')).filter(|_| self.kind == RecordKind::Npm) {
+            Some(tag) => match self.instead_of_tag(tag).boxed().await {
+                Some(answer) => answer,
+                None => Ok(response),
+            },
+            None => self.filter(response, accept).boxed().await,
+        }
+    }
+
+    /// Answers for `NAME/TAG` if the service's version for it is refused.
+    async fn instead_of_tag(&self, tag: &str) -> Option<MirrorResult> {
+        let list = match self.read_list(self.client, self.reopen().await).await {
+            Ok(list) => list,
+            Err(failure) => return Some(*failure),
+        };
+        let refusal = self.refusal_of(Some(list.only_version.as_deref()?)).await?;
+        let older = async {
+            let list = self.filtered_list().await.ok()?;
+            let path = format!("{}/{}", self.package_path(), list.tags.get(tag)?);
+            let version =
+                list.tags.get(tag).filter(|it| it.starts_with(|c: char| c.is_ascii_digit()));
+            let request = version.and(self.request_for(&path, ""))?;
+            let mut response =
+                self.mirrors.serve(&request, self.preset, StepSource::Cache).await.ok()?;
+            ResponseDependencies::prevent_reuse(&mut response);
+            response.head.status().is_success().then_some(response)
+        };
+        Some(older.await.map_or(refusal, Ok))
+    }
+
+    /// Answers for npm's `dist-tags` with those of the filtered page.
+    async fn answer_tags(&self) -> MirrorResult {
+        if self.is_dry_run() {
+            return self.unfiltered(self.client).await;
+        }
+        let list = match self.filtered_list().await {
+            Ok(list) => list,
+            Err(failure) => return *failure,
+        };
+        let mut response = Response::new(serde_json::json!(list.tags).to_string());
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
+        forbid_storing(response.headers_mut());
+        Ok(local_response(self.client, self.preset, response, Reason::OwnAnswer))
+    }
+
+    /// Reads an npm package's document as clients get it.
+    async fn filtered_list(&self) -> Result<Arc<ReleaseList>, Box<MirrorResult>> {
+        let request = self.request_for(&self.package_path(), "");
+        let request = request.ok_or_else(|| Box::new(Err(ProxyError::NotStored)))?;
+        let page = self.mirrors.serve(&request, self.preset, StepSource::Cache).await;
+        self.read_list(self.client, page).await
+    }
+
+    fn package_path(&self) -> String {
+        self.subject.repository.replace('/', "%2f")
+    }
+
+    fn unfiltered<'b>(&'b self, request: &'b Arc<ProxyRequest>) -> BoxFuture<'b, MirrorResult> {
+        self.mirrors.serve_unfiltered(request, self.preset, self.source.clone()).boxed()
+    }
+
+    fn is_dry_run(&self) -> bool {
+        matches!(self.source, StepSource::DryRun(_))
+    }
+
+    /// Reads what is stored for the client.
+    fn reader(&self) -> MirrorReader<'a> {
+        MirrorReader {
+            mirrors: self.mirrors,
+            client_request: self.client,
+            host: None,
+            credentials: self.client.headers.get(http::header::AUTHORIZATION),
+            source: &StepSource::Cache,
+        }
+    }
+
+    /// The entries that `min_age` spares, because an operator has chosen them. An own version is an imported one.
+    fn spared_entries<'r>(&self, records: Option<&'r RecordReader<'_>>) -> Vec<&'r str> {
+        let all = records.into_iter().flat_map(RecordReader::all);
+        let spared = all.filter(|record| record.is_kept || record.reason == RecordReason::Imported);
+        match self.kind {
+            RecordKind::Npm => spared.map(|record| &*record.artifact.version).collect(),
+            _ => spared.flat_map(|record| &record.artifact.files).map(|it| &*it.name).collect(),
+        }
+    }
+}

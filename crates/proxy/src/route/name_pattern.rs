@@ -1,0 +1,147 @@
+//! [`NamePattern`]: one entry of a mirror's rules, such as `@acme/*` or `left-pad@1.3.1`.
+use straightway_mirrors::{ArtifactName, Origin, Preset};
+
+use super::pattern::PathPattern;
+
+/// A placeholder for `*`, so that a wildcard pattern can be parsed as an ordinary artifact name.
+const WILDCARD_PLACEHOLDER: &str = "zq0star0qz";
+
+/// A case-insensitive pattern for repository names, in which `*` matches any text. It may be limited to one version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamePattern {
+    pub(super) original_text: String,
+    /// The pattern, normalized like the service's repository names and lowercased.
+    pub(super) name: String,
+    /// The first of the version's [keys](Preset::version_keys).
+    pub(super) version: Option<String>,
+    /// The compiled matcher, if the pattern contains `*`.
+    matcher: Option<PathPattern>,
+    /// Whether the pattern includes the origin's host. If so, it does not match repositories on other hosts.
+    is_at_origin: bool,
+}
+
+/// A repository, prepared for matching.
+pub(super) struct Candidate<'a> {
+    pub(super) preset: &'a dyn Preset,
+    name: String,
+    is_at_origin: bool,
+}
+
+impl NamePattern {
+    /// Parses a pattern without a version, with an optional `KIND:` prefix.
+    ///
+    /// # Errors
+    /// Returns a user-facing message if the pattern could never match, because such a `deny` rule would silently do nothing.
+    pub(super) fn new(
+        preset: &dyn Preset,
+        origin: Origin<'_>,
+        input: &str,
+    ) -> Result<Self, String> {
+        let kind = preset.about().name;
+        let input = input.trim();
+        let invalid_name = || {
+            format!(
+                "{input:?} is no name of a {kind} mirror; write one without a version, with * for any text, or a list of such names"
+            )
+        };
+        let text = without_kind(preset, input).replace('*', WILDCARD_PLACEHOLDER);
+        let name_at_origin = preset.name_at_origin(&text, origin);
+        let qualified_name = match name_at_origin.unwrap_or(&text) {
+            model if kind == "docker" && model.starts_with("ollama:") => model.to_owned(),
+            name => [kind, ":", name].concat(),
+        };
+        let name = qualified_name.parse::<ArtifactName>().ok().filter(|name| {
+            name.version.is_none()
+                && !name
+                    .repository
+                    .contains(['[', ']', '{', '}', '^', '$', '|', ',', ';', '%', '<', '>'])
+        });
+        let name = name.ok_or_else(invalid_name)?.repository.to_lowercase();
+        let compile =
+            || PathPattern::from_parts(&name.split(WILDCARD_PLACEHOLDER).collect::<Vec<_>>());
+        Ok(Self {
+            original_text: input.to_owned(),
+            matcher: name.contains(WILDCARD_PLACEHOLDER).then(compile).transpose()?,
+            name,
+            version: None,
+            is_at_origin: name_at_origin.is_some(),
+        })
+    }
+
+    /// Like [`Self::new`], but a package may have a version, as `NAME@VERSION` or in the notation of its package manager.
+    pub(super) fn with_version(
+        preset: &dyn Preset,
+        origin: Origin<'_>,
+        input: &str,
+    ) -> Result<Self, String> {
+        // A tag is only one of the ways to an image or a model, so a rule for it would not hold.
+        if preset.has_blobs() {
+            return Self::new(preset, origin, input);
+        }
+        let input = input.trim();
+        let text = without_kind(preset, input);
+        let (name, version) = match preset.split_name(text) {
+            (name, Some(version)) => (name, version),
+            _ if text.matches(':').count() == 2 => text.rsplit_once(':').unwrap_or((text, "*")),
+            _ => text.split_once('=').unwrap_or((text, "*")),
+        };
+        let invalid = || {
+            format!(
+                "{input:?} is no package of a {} mirror; write NAME or NAME@VERSION, with one exact version, and with * for any text of the name",
+                preset.about().name
+            )
+        };
+        let version = match version.trim_start_matches('=').trim_start() {
+            "*" => None,
+            exact => Some(preset.version_keys(exact).into_iter().next().ok_or_else(invalid)?),
+        };
+        let pattern = Self::new(preset, origin, name).map_err(|_| invalid())?;
+        Ok(Self { original_text: input.to_owned(), version, ..pattern })
+    }
+
+    /// Whether comparing [`Self::name`] with each of [`Candidate::names`] decides [`Self::denies`].
+    pub(super) fn is_literal(&self, preset: &dyn Preset) -> bool {
+        let has_channel = preset.has_channels() && self.name.contains('/');
+        self.matcher.is_none() && !self.is_at_origin && !has_channel
+    }
+
+    /// Like [`Self::matches`]. On another host, `CHANNEL/PACKAGE` also covers that package in all folders, because any of them may hold
+    /// the channel's files. `CHANNEL/*` does not, or it would deny the files of all other channels.
+    pub(super) fn denies(&self, candidate: &Candidate<'_>) -> bool {
+        if !candidate.is_at_origin
+            && candidate.preset.has_channels()
+            && let Some((channel, pattern)) = self.name.rsplit_once('/')
+            && pattern != WILDCARD_PLACEHOLDER
+            && let Some(package) = candidate.names().last()
+            && self.matches(&Candidate { name: format!("{channel}/{package}"), ..*candidate })
+        {
+            return true;
+        }
+        self.matches(candidate)
+    }
+
+    /// Whether the name fits, whatever the version.
+    pub(super) fn matches(&self, candidate: &Candidate<'_>) -> bool {
+        (!self.is_at_origin || candidate.is_at_origin)
+            && candidate.names().any(|name| match &self.matcher {
+                Some(pattern) => pattern.fits(name.as_bytes()),
+                None => self.name == name,
+            })
+    }
+}
+
+impl<'a> Candidate<'a> {
+    pub(super) fn new(preset: &'a dyn Preset, repository: &str, is_at_origin: bool) -> Self {
+        Self { preset, name: repository.to_lowercase(), is_at_origin }
+    }
+
+    /// The full name in lower case, and then the short one.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        [&*self.name].into_iter().chain(self.preset.short_name(&self.name))
+    }
+}
+
+fn without_kind<'a>(preset: &dyn Preset, text: &'a str) -> &'a str {
+    let rest = text.strip_prefix(preset.about().name).and_then(|rest| rest.strip_prefix(':'));
+    rest.unwrap_or(text)
+}
