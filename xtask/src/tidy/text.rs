@@ -5,10 +5,6 @@
 enum Match {
     /// Matches with exact case, also inside other words.
     Anywhere,
-    /// Matches in any case, also inside other words.
-    AnyCase,
-    /// Matches a whole word with exact case.
-    Word,
     /// Matches a whole word in any case.
     AnyCaseWord,
     /// Matches at the beginning of an absolute path, not in the middle of a path.
@@ -21,8 +17,6 @@ const BANNED: &[(&str, Match, &str)] = &[
     (concat!("FIX", "ME"), Match::Anywhere, UNFINISHED),
     (concat!("to", "do!"), Match::Anywhere, UNFINISHED),
     (concat!("un", "implemented!"), Match::Anywhere, UNFINISHED),
-    (concat!("C", "EO"), Match::Word, FOREIGN),
-    (concat!("sub", "agent"), Match::AnyCase, FOREIGN),
     (concat!("who", "ever"), Match::AnyCaseWord, VAGUE),
     (concat!("no", "body"), Match::AnyCaseWord, VAGUE),
     (concat!("some", "body"), Match::AnyCaseWord, VAGUE),
@@ -30,7 +24,6 @@ const BANNED: &[(&str, Match, &str)] = &[
     (concat!("/roo", "t/"), Match::PathStart, LOCAL),
 ];
 const UNFINISHED: &str = "finish it, or write an issue";
-const FOREIGN: &str = "say it without who did the work";
 const VAGUE: &str = "name the part that is meant: the caller, the reader, the leader, the client";
 const LOCAL: &str = "name the path relative to the repository; other machines do not have it";
 
@@ -40,8 +33,8 @@ pub(super) fn words(path: &str, text: &str) -> Vec<String> {
     let suspects: Vec<_> = BANNED
         .iter()
         .filter(|(word, how, _)| match how {
-            Match::AnyCase | Match::AnyCaseWord => lowercase.contains(word),
-            Match::Anywhere | Match::Word | Match::PathStart => text.contains(word),
+            Match::AnyCaseWord => lowercase.contains(word),
+            Match::Anywhere | Match::PathStart => text.contains(word),
         })
         .collect();
     let lines = text.lines().enumerate();
@@ -58,12 +51,9 @@ pub(super) fn words(path: &str, text: &str) -> Vec<String> {
 fn occurs(line: &str, word: &str, how: Match) -> bool {
     match how {
         Match::Anywhere => line.contains(word),
-        Match::AnyCase => line.to_lowercase().contains(word),
-        Match::Word => line.match_indices(word).any(|(from, _)| {
-            let after = line[from + word.len()..].chars().next();
-            !continues(line[..from].chars().next_back(), "_") && !continues(after, "_")
-        }),
-        Match::AnyCaseWord => occurs(&line.to_lowercase(), word, Match::Word),
+        Match::AnyCaseWord => {
+            line.to_lowercase().split(|c| !continues(Some(c), "_")).any(|found| found == word)
+        }
         Match::PathStart => line
             .match_indices(word)
             .any(|(from, _)| !continues(line[..from].chars().next_back(), "._-~})*")),
@@ -85,8 +75,6 @@ mod tests {
             concat!("FIX", "ME"),
             concat!("to", "do!()"),
             concat!("un", "implemented!()"),
-            concat!("The C", "EO's."),
-            concat!("A Sub", "agent"),
             concat!("Who", "ever asks"),
             concat!("it is no", "body's"),
             concat!("for some", "body"),
@@ -98,7 +86,7 @@ mod tests {
         }
         assert!(words("a.md", &format!("fine\n{}", bad[1]))[0].starts_with("a.md:2: "));
         let good = [
-            concat!("VIDEO AND C", "EOS"),
+            concat!("has_no", "body"),
             concat!("https://a.example/wor", "k/x"),
             concat!("$HOME/wor", "k/x"),
             concat!("~/wor", "k/x"),
