@@ -3,6 +3,7 @@ mod autobahn;
 mod chart;
 mod deadline;
 mod libraries;
+mod lint_rest;
 mod output;
 mod package;
 mod portable;
@@ -64,6 +65,7 @@ const STEPS: &[Step] = &[
         tally.cargo("doctests", &[&["test", "--doc"][..], WHICH].concat(), &[]);
     }),
     step("cases", Some(Level::Ci), 30, |tally, _| proxy::cases(tally)),
+    step("lint-rest", Some(Level::All), 45, |tally, _| lint_rest::lint_rest(tally)),
     step("site", Some(Level::All), 30, |tally, _| site(tally)),
     step("ratchet", Some(Level::All), 30, |tally, _| ratchet(tally)),
     step("soak", Some(Level::All), 30, |tally, _| soak(tally)),
@@ -73,7 +75,10 @@ const STEPS: &[Step] = &[
             ["doc", "--workspace", "--all-features", "--no-deps", "--document-private-items"];
         tally.cargo("doc", &args, &[("RUSTDOCFLAGS", "-D warnings")]);
     }),
-    step("loom", Some(Level::All), 20, |tally, _| tally.tests("loom", LOOM, LOOM_ENVIRONMENT)),
+    step("loom", Some(Level::All), 20, |tally, _| {
+        let args = [&["test", "--release", "--lib"], LOOM_PACKAGES].concat();
+        tally.tests("loom", &args, LOOM_ENVIRONMENT);
+    }),
     step("autobahn", Some(Level::All), 45, |tally, level| autobahn(tally, level == Level::Slow)),
     step("miri", Some(Level::All), 60, |tally, _| miri(tally)),
     step("asan", Some(Level::All), 40, |tally, _| asan(tally)),
@@ -90,8 +95,7 @@ const STEPS: &[Step] = &[
     step("fuzz-node", None, 60, |tally, _| fuzz_node(tally)),
 ];
 
-const LOOM: &[&str] =
-    &["test", "--release", "--lib", "--package", "models", "--package", "straightway-buffer"];
+const LOOM_PACKAGES: &[&str] = &["--package=models", "--package=straightway-buffer"];
 const LOOM_ENVIRONMENT: &[(&str, &str)] =
     &[("RUSTFLAGS", "--cfg loom"), ("CARGO_TARGET_DIR", "target/loom")];
 
@@ -169,6 +173,7 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
     ("strace", "strace", "counts system calls"),
     ("openssl", "openssl", "is a TLS client"),
     ("curl", "curl", "runs the examples of the manual"),
+    ("python3", "python3", "runs the manual's script for OSV"),
     ("tshark", "tshark", "reads what we capture"),
     ("ip", "iproute2", "makes network namespaces"),
     ("ping", "iputils-ping", "crosses the relay"),
@@ -363,14 +368,22 @@ const FUZZ_RUNS: u32 = 200_000;
 /// Fuzz targets for the node. The ordinary tests run the same checks on seeded inputs.
 const FUZZ_NODE: &[&str] = &["key", "digest", "settings", "rights", "request", "response"];
 
-/// Fuzzes the node, with the versions of dependencies that the product has.
+const FUZZER_COMPILER: (&str, &str, &str) = ("c++", "g++", "builds the fuzzer's library");
+
 fn fuzz_node(tally: &mut Tally) {
-    if let Err(error) = std::fs::copy("Cargo.lock", "fuzz/node/Cargo.lock") {
-        println!("Cargo.lock could not be copied to fuzz/node: {error}");
-        tally.note("fuzz-node", false);
-        return;
+    if lock_node_fuzzers(tally, "fuzz-node") {
+        fuzz(tally, "fuzz/node/Cargo.toml", FUZZ_NODE);
     }
-    fuzz(tally, "fuzz/node/Cargo.toml", FUZZ_NODE);
+}
+
+/// Gives the node's fuzzers the versions of dependencies that the product has. If that fails, so does `step`.
+fn lock_node_fuzzers(tally: &mut Tally, step: &'static str) -> bool {
+    let copied = std::fs::copy("Cargo.lock", "fuzz/node/Cargo.lock");
+    if let Err(error) = &copied {
+        println!("Cargo.lock could not be copied to fuzz/node: {error}");
+        tally.note(step, false);
+    }
+    copied.is_ok()
 }
 
 /// The flags that make the stable compiler instrument code for coverage.
@@ -387,7 +400,7 @@ fn host() -> String {
 
 /// Builds the targets, and runs each of them on its corpus.
 fn fuzz(tally: &mut Tally, manifest: &str, targets: &[&'static str]) {
-    install(tally, "fuzz", &[("c++", "g++", "builds the fuzzer's library")]);
+    install(tally, "fuzz", &[FUZZER_COMPILER]);
     let host = host();
     let build = ["build", "--manifest-path", manifest, "--target", &host];
     tally.cargo("fuzz build", &build, FUZZ_ENVIRONMENT);

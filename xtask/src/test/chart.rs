@@ -36,6 +36,7 @@ pub(super) fn chart(tally: &mut Tally) {
         "packaging/helm/test",
         "bench/installs",
         "bench/servers/src",
+        "docs",
     ]);
     tally.note("chart", succeeds(&mut lint));
     let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), helm_folder.display());
