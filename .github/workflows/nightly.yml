@@ -1,0 +1,16 @@
+# The long tests and the slower checks.
+name: nightly
+
+on:
+  schedule:
+    - cron: 17 2 * * *
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  all:
+    uses: ./.github/workflows/test.yml
+    with:
+      level: --all
