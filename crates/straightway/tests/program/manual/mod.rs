@@ -1,4 +1,5 @@
 //! Runs the shell examples of README.md and docs/. CONTRIBUTING.md says how to write them.
+mod osv;
 mod page;
 mod reader;
 mod rewrite;
@@ -44,6 +45,7 @@ macro_rules! pages {
 pages! {
     readme: "README.md",
     air_gapped: "docs/guides/air-gapped.md",
+    bad_release: "docs/guides/bad-release.md",
     build_cache: "docs/guides/build-cache.md",
     clients: "docs/guides/clients.md",
     cluster: "docs/guides/cluster.md",

@@ -15,7 +15,7 @@ use super::stand_in;
 use crate::origins::Origin;
 use crate::process::Node;
 
-/// All that an example can run besides `straightway`. So no package manager or service manager runs by mistake.
+/// All that an example can run besides `straightway` and `python3`. So no package manager or service manager runs by mistake.
 const PROGRAMS: &[&str] =
     &["bash", "cat", "cp", "curl", "git", "grep", "mkdir", "mv", "openssl", "sed", "sort", "tail"];
 /// The files that examples take for granted.
@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = &[
     ("list.txt", "/github/a/b/releases/download/c/d\n"),
     ("fullchain.pem", include_str!("../../fixtures/tls-cert.pem")),
     ("privkey.pem", include_str!("../../fixtures/tls-key.pem")),
+    ("osv-to-deny.py", include_str!("../../../../../docs/osv-to-deny.py")),
     (".exports", ""),
     (".cargo/config.toml", ""),
     ("etc/apt/sources.list.d/debian.sources", ""),
@@ -69,6 +70,9 @@ impl Reader {
         symlink(env!("CARGO_BIN_EXE_straightway"), bin.join("straightway")).unwrap();
         for (name, path) in PROGRAMS.iter().filter_map(|name| Some((name, installed(name)?))) {
             symlink(path, bin.join(name)).unwrap();
+        }
+        if let Some(path) = python() {
+            symlink(path, bin.join("python3")).unwrap();
         }
         let stand_in = stand_in::start();
         let addresses = Addresses {
@@ -218,6 +222,12 @@ impl Drop for Job {
             drop(self.shell.wait());
         }
     }
+}
+
+/// The interpreter itself, because the `python3` on the `PATH` may be a script that needs other programs.
+fn python() -> Option<PathBuf> {
+    let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
+    Some(String::from_utf8(asked.ok()?.stdout).ok()?.lines().next()?.into())
 }
 
 fn installed(program: &str) -> Option<PathBuf> {

@@ -37,7 +37,9 @@ fn reply(target: &str) -> Reply {
     } else if target == "/demo" {
         let version = json!({ "dist": { "tarball": "/demo/-/demo-1.0.0.tgz" } });
         json(json!({ "dist-tags": { "latest": "1.0.0" }, "versions": { "1.0.0": version } }))
-    } else if target == "/demo/1.0.0" {
+    } else if target == "/tiny-pad" {
+        json(two_releases())
+    } else if target == "/demo/1.0.0" || target.starts_with("/tiny-pad/1.") {
         Reply::status(404)
     } else if target.contains("/resolve/") {
         Reply::ok(SMALL)
@@ -47,6 +49,19 @@ fn reply(target: &str) -> Reply {
         // Without a lifetime, as many applications answer.
         Reply::ok(SMALL)
     }
+}
+
+fn two_releases() -> Value {
+    let version = |number| {
+        let dist = json!({ "tarball": format!("/tiny-pad/-/tiny-pad-{number}.tgz") });
+        json!({ "name": "tiny-pad", "version": number, "dist": dist })
+    };
+    json!({
+        "name": "tiny-pad",
+        "dist-tags": { "latest": "1.3.1" },
+        "versions": { "1.3.0": version("1.3.0"), "1.3.1": version("1.3.1") },
+        "time": { "1.3.0": "2020-01-01T00:00:00Z", "1.3.1": "2020-02-01T00:00:00Z" },
+    })
 }
 
 fn digest(text: &str) -> String {
