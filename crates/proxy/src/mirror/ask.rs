@@ -26,7 +26,7 @@ use super::permit::HubAccess;
 use super::reader::MirrorReader;
 use super::resolve::Resolution;
 use super::send::{RequestDestination, ServiceCall};
-use super::{document, fields, former, keys};
+use super::{document, fields, former, keys, renamed};
 use crate::clock::now_ms;
 use crate::mirror::service::MirrorService;
 use crate::origin::peers::Peers;
@@ -35,8 +35,9 @@ use crate::request::mirrored::{DIGEST_HEADER, MirrorRequest, MirrorStep, SharedB
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
 use crate::route::LocatedResource;
 use crate::upstream::fields::apply_response_headers;
+use crate::upstream::refusal::{DENIAL_STATUS, PRESENT_NAME_HEADER, refusal_in, refusal_response};
 use crate::upstream::{
-    FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advisory_headers,
+    FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advisory_headers, drain,
 };
 
 type OriginResult = Result<Response<OriginBody>, OriginError>;
@@ -160,6 +161,7 @@ impl<'a> MirrorFetch<'a> {
                 response.headers_mut().extend(advisory);
                 Ok(response)
             }
+            Err(IndexReadError::Refused(status, message)) => Ok(refusal_response(status, &message)),
             Err(IndexReadError::Error(error)) => Err(error),
         };
         if let Some(access) = self.hub_access()
@@ -305,12 +307,23 @@ impl<'a> MirrorFetch<'a> {
             }
         };
         let followed = followed.map_err(IndexReadError::Error)?;
+        let place = &self.mirror_request.located.place;
+        let present_name = renamed::stated_name(self.preset, place, &followed);
+        if let Some(mut refusal) = self.refusal_of(&followed, present_name.as_ref()) {
+            refusal.headers_mut().extend(present_name.map(|name| (PRESENT_NAME_HEADER, name)));
+            drain(followed.response.into_body()).await;
+            return Ok(refusal);
+        }
         let mut stored_headers = fields::headers_to_store(
             &self.request.route,
             self.preset,
             self.mirror_request,
             &followed,
         );
+        // Other repositories may share a body.
+        if !matches!(step, MirrorStep::Body(_)) {
+            stored_headers.extend(present_name.map(|name| (PRESENT_NAME_HEADER, name)));
+        }
         let is_file = !matches!(resource.form, StorageForm::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
             let lookup = PendingLookup { entry: lookup, is_early: needs_lookup };
@@ -351,6 +364,20 @@ impl<'a> MirrorFetch<'a> {
             .map_err(IndexReadError::Error),
             (MirrorStep::Name, _) => Ok(to_name_entry(response)),
             _ => self.check_empty(&method, response).map_err(IndexReadError::Error),
+        }
+    }
+
+    /// Returns the answer for the cache if rules have refused the request, or refuse the repository to which a centre was redirected.
+    fn refusal_of(
+        &self,
+        followed: &FollowedResponse,
+        present_name: Option<&HeaderValue>,
+    ) -> Option<Response<OriginBody>> {
+        let place = &self.mirror_request.located.place;
+        match present_name.and_then(|name| renamed::denial(&self.request.route, place, name)) {
+            Some(message) => Some(refusal_response(DENIAL_STATUS, &message)),
+            None => refusal_in(&followed.response)
+                .map(|message| refusal_response(followed.response.status(), &message)),
         }
     }
 

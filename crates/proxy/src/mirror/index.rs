@@ -17,6 +17,7 @@ use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{IndexPage, LocatedResource, MirrorRouting, Route, spelling};
+use crate::upstream::refusal::refusal_in;
 use crate::upstream::{OriginError, StatusClass, advisory_headers};
 
 /// Why the index cannot be read now.
@@ -25,6 +26,8 @@ pub(super) enum IndexReadError {
     Status(StatusCode),
     /// The origin is failing or rate-limiting. Holds its status and the headers to pass to the client, such as `Retry-After`.
     Outage(StatusCode, HeaderMap),
+    /// The rules of this node or of its centre refuse the index, with this status and message.
+    Refused(StatusCode, String),
     Error(OriginError),
 }
 
@@ -183,6 +186,9 @@ async fn search(
         mirrors.cache.get(&request, Extensions::new).await?
     };
     let status = response.head.status();
+    if let Some(message) = refusal_in(&response.head) {
+        return Err(IndexReadError::Refused(status, message));
+    }
     let served = response.result.served;
     match StatusClass::from_status(status) {
         StatusClass::Outage => {

@@ -21,14 +21,17 @@ use super::fields::is_outage;
 use super::keys::select_headers;
 use super::lfs_links::LinkScope;
 use super::service::MirrorService;
+use super::visit::refuse;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::set_header;
 use crate::route::Route;
+use crate::upstream::refusal::{PRESENT_NAME_HEADER, REFUSAL_HEADER, refusal_in};
 use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, advisory_headers, attribute_to_origin,
+    judge_unfollowed,
 };
 
 pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -97,6 +100,11 @@ pub(crate) async fn answer_batch(
     let (response, ()) =
         join(fetch_and_cache_links(mirrors, request, scope, &batch), anonymous_fetch).await;
     let response = response.ok_or_log("an LFS batch has failed at the origin");
+    if let Some(message) = response.as_ref().and_then(refusal_in)
+        && let Ok(refusal) = refuse(request, &message)
+    {
+        return Ok(refusal);
+    }
     let links = match response.filter(|response| !is_outage(response.status())) {
         Some(response) if !response.status().is_success() => {
             let mut head = Response::new(());
@@ -177,6 +185,10 @@ pub(super) async fn locate(
         send_batch(mirrors, client, route, repository, &batch, batch_headers).await?.into_parts();
     let mut forwarded_headers = select_headers(&head.headers, &FORWARDED_ERROR_HEADERS);
     forwarded_headers.extend(advisory_headers(&head.headers));
+    forwarded_headers.extend(select_headers(
+        &head.headers,
+        &[REFUSAL_HEADER.as_str(), PRESENT_NAME_HEADER.as_str()],
+    ));
     head.headers = forwarded_headers;
     head.headers.remove(LOCATION);
     head.status = match links.as_ref().map(|links| links.link(&oid)) {
@@ -210,7 +222,9 @@ async fn send_batch(
     *request.method_mut() = Method::POST;
     *request.headers_mut() = headers;
     *request.uri_mut() = target.path_and_query.into();
-    let (head, body) = send_and_detect_centre(mirrors, client, route, request).await?.into_parts();
+    let mut response = send_and_detect_centre(mirrors, client, route, request).await?;
+    judge_unfollowed(route, &mut response);
+    let (head, body) = response.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
     let links = head.status.is_success().then(|| LfsBatchResponse::of(&body)).flatten();
     Ok(Response::from_parts(head, links))

@@ -1,4 +1,4 @@
-//! [`RedirectCache`]: the signed URLs to which a service redirects downloads. One of them serves the `GET` and all slices of a login.
+//! [`RedirectCache`]: where a service redirects to. One signed URL serves the `GET` and all slices of a login.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +11,17 @@ use crate::request::mirrored::MirrorRequest;
 use crate::upstream::LastRedirect;
 
 const MAX_BODIES: usize = 1024;
+const MAX_FORMER_NAMES: usize = 4096;
 /// How long a link is reused, unless its server rejects it earlier. The hub signs its links for this time.
 const REDIRECT_TTL: Duration = Duration::from_hours(1);
 
-/// Holds the URL to which the service has last redirected a download, for each version of a file and each login.
 #[derive(Debug, Default)]
-pub(super) struct RedirectCache(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
+pub(super) struct RedirectCache {
+    /// The URL to which the service has last redirected a download, for each version of a file and each login.
+    links: BoundedTable<Arc<LastRedirect>, MAX_BODIES>,
+    /// The present name of each renamed repository of a hub, by route and former name.
+    pub(super) present_names: BoundedTable<HeaderValue, MAX_FORMER_NAMES>,
+}
 
 impl RedirectCache {
     /// Returns the link's slot for the version with `etag`. If that is a digest, all paths of a blob in its repository share the slot.
@@ -34,7 +39,7 @@ impl RedirectCache {
             .and_then(|preset| preset.repository(mirror_request.path()));
         let file =
             (&located.root, repository.unwrap_or(mirror_request.key()), &located.place.query, etag);
-        self.0.get_or_renew(
+        self.links.get_or_renew(
             (request.route.table_id, request.route.id(), file, &mirror_request.credentials),
             |_, age| age < REDIRECT_TTL,
         )

@@ -17,6 +17,7 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
 use crate::route::{LocatedResource, Target};
 use crate::shared::collapse::hints::UrlHint;
+use crate::upstream::refusal::refusal_in;
 use crate::upstream::{
     FollowedResponse, FromTokenService, OriginBody, OriginClient, OriginError, RedirectCredentials,
     StatusClass, TokenLogin, into_head_response, no_body, refuses_first_byte, set_first_byte_range,
@@ -210,6 +211,7 @@ impl<'a> ServiceCall<'a> {
             // After a redirect to another server, the request was already sent as a `GET`.
             && !followed.is_cross_server
             && response.extensions().get::<FromTokenService>().is_none()
+            && refusal_in(response).is_none()
             && !preset_headers.iter().any(|name| response.headers().contains_key(*name))
     }
 

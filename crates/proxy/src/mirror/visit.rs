@@ -25,7 +25,6 @@ use straightway_mirrors::{Client, FreshnessClass, Origin, Preset, StorageForm};
 use self::passed::BypassHandler;
 use self::response::{as_client, finish, local_response};
 use super::fields::{forbid_storing, is_outage, stale_seconds};
-use super::former;
 use super::hot::{MirrorHit, ResponseDependencies};
 use super::keys::{self, select_headers};
 use super::member_links::answer_with_link;
@@ -33,6 +32,7 @@ use super::pulls::Pull;
 use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::steps::{MirrorResult, StepSource};
+use super::{former, renamed};
 use crate::cache::response::ProxyResponse;
 use crate::error::{ProxyError, miss_as_none};
 use crate::logged::LoggedResult as _;
@@ -46,6 +46,7 @@ use crate::request::mirrored::{
 use crate::route::{
     CENTRE_PROBE_PATH, LocatedResource, MIRROR_URL_HEADER, MirrorRouting, spelling,
 };
+use crate::upstream::refusal::{PRESENT_NAME_HEADER, refusal_in, set_refusal};
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
 /// How long to wait for an unresponsive origin before serving a stale response. Some clients give up after ten seconds.
@@ -118,10 +119,17 @@ impl MirrorService {
                 return Ok(response);
             }
             // The member that has the client applies the rules.
-            if !request.client.is_member && request.route.filters_versions() {
-                return self.serve_filtered(request, preset, source).await;
+            let is_client = !request.client.is_member;
+            let response = if is_client && request.route.filters_versions() {
+                self.serve_filtered(request, preset, source).await?
+            } else {
+                self.serve_unfiltered(request, preset, source).await?
+            };
+            // The refusal of a centre or of a redirect has come through the cache as a header alone.
+            match refusal_in(&response.head).filter(|_| is_client) {
+                Some(message) => refuse(request, &message),
+                None => Ok(response),
             }
-            self.serve_unfiltered(request, preset, source).await
         })
     }
 
@@ -219,13 +227,18 @@ impl MirrorService {
         if visit.repairs_document() {
             Box::pin(visit.store_for_any_host()).await;
         }
-        let mut response = finish(request, preset, visit.answer().await?);
-        let pull = Pull::from_response(
-            request,
-            preset,
-            &visit.mirror_request.located.place,
-            &response.head,
-        );
+        let result = visit.answer().await;
+        let place = &visit.mirror_request.located.place;
+        let answer = result.as_ref().ok().map(|response| (&response.head, response.result.served));
+        let present_name = visit.reader().present_name(place, answer).await;
+        if let Some(name) = &present_name
+            && let Some(message) = renamed::denial(&request.route, place, name)
+        {
+            return refuse(request, &message);
+        }
+        let mut response = finish(request, preset, result?);
+        response.head.headers_mut().extend(present_name.map(|name| (PRESENT_NAME_HEADER, name)));
+        let pull = Pull::from_response(request, preset, place, &response.head);
         visit.count_pull(pull.as_ref());
         if request.route.settings.offline {
             ResponseDependencies::mark_derived(&mut response);
@@ -264,6 +277,7 @@ pub(crate) fn refuse(request: &ProxyRequest, message: &str) -> MirrorResult {
     let preset = request.preset().ok_or(ProxyError::NotStored)?;
     let mut refusal = preset.refusal(as_client(request, "").path, message);
     refusal.extensions_mut().insert(RefusalMessage(message.to_owned()));
+    set_refusal(refusal.headers_mut(), message);
     // pip, pnpm and Yarn print nothing but the status line.
     let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
     let phrase =

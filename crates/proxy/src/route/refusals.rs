@@ -1,6 +1,6 @@
 //! Applies a mirror's [`NameRules`](super::NameRules) to every repository that a request could refer to.
 use http::uri::PathAndQuery;
-use http::{Method, Response, Uri};
+use http::{Method, Uri};
 use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{Origin, Preset, StorageForm, UpstreamLocation};
 
@@ -66,12 +66,17 @@ impl Route {
         Some(mirror.rules.as_ref()?.of_package(mirror.preset, repository, true))
     }
 
+    /// Whether the route has `deny` or `deny_file`.
+    pub(crate) fn has_denials(&self) -> bool {
+        let rules = self.settings.mirror.as_ref().and_then(|mirror| mirror.rules.as_ref());
+        rules.is_some_and(|rules| rules.deny_list.is_some() || !rules.deny.is_empty())
+    }
+
     /// Whether the route may have to take versions off its pages, or refuse them by their dates.
     pub(crate) fn filters_versions(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| {
-            mirror.rules.as_ref().is_some_and(|rules| {
-                rules.min_age.is_some() || rules.deny_list.is_some() || !rules.deny.is_empty()
-            }) && mirror.preset.has_index_pages()
+            mirror.rules.as_ref().is_some_and(|rules| rules.min_age.is_some() || self.has_denials())
+                && mirror.preset.has_index_pages()
         })
     }
 
@@ -173,24 +178,38 @@ impl Route {
         possible_paths(mirror.preset, relative_path).into_iter().map(place_of).collect()
     }
 
-    /// Returns an error response if the redirect target `url` is in a denied or reserved repository. The `allow` list is not checked,
-    /// because a renamed repository redirects to its new name, and `allow` may have only the old name.
-    pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
+    /// Whether the redirect target `url` may be in a repository that `own_names` reserves.
+    pub(crate) fn is_reserved_target(&self, url: &Uri) -> bool {
+        self.preset().filter(|_| self.has_own_names()).is_some_and(|preset| {
+            let places = self.places_of_target(preset, url);
+            places.flat_map(|place| possible_names(preset, &place)).any(|name| self.reserves(&name))
+        })
+    }
+
+    /// Returns the message with which `deny` or `deny_file` refuses the redirect target `url`. The `allow` list is not checked, because a
+    /// renamed repository redirects to its new name, and `allow` may have only the old name.
+    pub(crate) fn denial_of_target(&self, url: &Uri) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
-        let relative_path = self.relative_to_origin(url)?.split('?').next()?;
-        let message =
-            possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
-                let place = UpstreamLocation { host: None, path, query: None };
-                let mut names = possible_names(mirror.preset, &place);
-                if names.any(|name| rules.reserves(mirror.preset, &name)) {
-                    return Some(
-                        "the service redirects to a name that own_names reserves".to_owned(),
-                    );
-                }
-                rules.deny_rule_error(mirror.preset, &place)
-            })?;
-        Some(mirror.preset.refusal(relative_path, &message).map(drop))
+        self.places_of_target(mirror.preset, url)
+            .find_map(|place| rules.deny_rule_error(mirror.preset, &place))
+    }
+
+    /// Returns the repository at the route's origin to which the redirect target `url` belongs.
+    pub(crate) fn repository_of_target(&self, url: &Uri) -> Option<String> {
+        let preset = self.preset()?;
+        self.places_of_target(preset, url)
+            .find_map(|place| Some(preset.subject(&place)?.repository))
+    }
+
+    fn places_of_target(
+        &self,
+        preset: &dyn Preset,
+        url: &Uri,
+    ) -> impl Iterator<Item = UpstreamLocation> {
+        let path = self.relative_to_origin(url).and_then(|target| target.split('?').next());
+        let paths = path.map(|path| possible_paths(preset, path)).unwrap_or_default();
+        paths.into_iter().map(|path| UpstreamLocation { host: None, path, query: None })
     }
 }
 

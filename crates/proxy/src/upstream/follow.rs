@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use straightway_caching::resolve_reference;
 
+use super::refusal::judge_redirect;
 use super::server::OutgoingRequest;
 use super::status::FromBackup;
 use super::upload::no_body;
@@ -287,8 +288,7 @@ impl OriginClient {
                 });
             };
             next_url = route.with_configured_address(next_url);
-            if let Some(refusal) = route.refusal_of_redirect(&next_url) {
-                response = refusal.map(|()| OriginBody::empty());
+            if judge_redirect(route, &next_url, &mut response) {
                 continue;
             }
             if followed == MAX_REDIRECTS {
@@ -404,6 +404,15 @@ impl OriginClient {
         }
         drain(response.into_body()).await;
         self.send_to(route, url, Method::GET, headers, false).await
+    }
+}
+
+/// Applies the route's rules to the target of `response`, if that is a redirect which the node does not follow.
+pub(crate) fn judge_unfollowed(route: &Route, response: &mut Response<OriginBody>) {
+    if let Some(RequestedUrl(url)) = response.extensions().get()
+        && let Ok(Some(target)) = redirect_target(url, response)
+    {
+        judge_redirect(route, &route.with_configured_address(target), response);
     }
 }
 

@@ -22,6 +22,7 @@ mod member_pin;
 mod pool;
 pub(crate) mod quota;
 mod reader;
+pub(crate) mod refusal;
 mod server;
 mod status;
 #[cfg(test)]
@@ -46,7 +47,7 @@ pub(crate) use fields::ForwardedFor;
 pub(crate) use filtered::BodyFilter;
 pub(crate) use follow::{
     FollowedResponse, FromTokenService, RedirectCredentials, RequestedUrl, drain,
-    into_head_response, refuses_first_byte, set_first_byte_range,
+    into_head_response, judge_unfollowed, refuses_first_byte, set_first_byte_range,
 };
 pub(crate) use last_redirect::{LastRedirect, ProbedLink};
 pub(crate) use lifetime::{IMMUTABLE_LIFETIME, make_error_private, make_immutable};

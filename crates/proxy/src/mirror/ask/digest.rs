@@ -154,6 +154,7 @@ impl MirrorFetch<'_> {
                 {
                     None
                 }
+                Err(IndexReadError::Refused(..)) => None,
                 // The index is unavailable, so the file cannot be verified. Deliver the file without storing it.
                 Err(_) => {
                     fields::forbid_storing(stored_headers);
