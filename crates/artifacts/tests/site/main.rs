@@ -47,6 +47,7 @@ mod transfers;
 mod updates;
 mod upkeep;
 mod verify;
+mod version_rules;
 mod world;
 mod wrong_answers;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use straightway_proxy::route::{HostHeader, NoProxy, RouteSettings, RouteTls};
+use straightway_proxy::route::{AgeLimit, HostHeader, MinAge, NoProxy, RouteSettings, RouteTls};
 use straightway_proxy::route_tls;
 
 use crate::scenario::setting::Setting;
@@ -80,6 +80,8 @@ impl MirrorSettings {
         let team = format!("{TEAM}{}*", if matches!(kind, "npm" | "pypi") { '-' } else { '/' });
         let [all, others, reserved] = ["*", "other*", team.as_str()]
             .map(|text| vec![route.name_pattern(text).expect("a pattern")]);
+        let versions = ["left-pad@1.1.0", "left-pad@1.2.0", "acme-ui@1.0.0"];
+        let versions = versions.iter().flat_map(|text| route.version_pattern(text)).collect();
         let field = (HeaderName::from_static("x-site"), HeaderValue::from_static("office"));
         let mirror = route.mirror.as_mut().expect("a mirror");
         match setting {
@@ -104,6 +106,13 @@ impl MirrorSettings {
             Setting::AllowOthers => mirror.rules.get_or_insert_default().allow = Some(others),
             Setting::DenyOthers => mirror.rules.get_or_insert_default().deny = others,
             Setting::DenyAll => mirror.rules.get_or_insert_default().deny = all,
+            Setting::DenyVersions if kind == "npm" => {
+                mirror.rules.get_or_insert_default().deny = versions;
+            }
+            Setting::MinAge if kind == "npm" => {
+                let min_age = MinAge { limit: AgeLimit::Since(0), text: "1970-01-01".to_owned() };
+                mirror.rules.get_or_insert_default().min_age = Some(min_age);
+            }
             Setting::OwnNames => mirror.rules.get_or_insert_default().own = reserved,
             Setting::AllowClients => {
                 route.allow_clients = Some(vec!["127.0.0.0/8".parse().expect("a network")]);
@@ -133,6 +142,8 @@ impl MirrorSettings {
             Setting::Offline => route.offline = !self.is_offline,
             Setting::Path
             | Setting::XetFrom
+            | Setting::DenyVersions
+            | Setting::MinAge
             | Setting::FurtherOrigin
             | Setting::NoRoute
             | Setting::PythonMirror => {}

@@ -34,10 +34,14 @@ pub(crate) enum Setting {
     NoRoute,
     PythonMirror,
     OwnNames,
+    /// All versions of the package but its first, and the first own one.
+    DenyVersions,
+    /// Every version of the service is too young.
+    MinAge,
 }
 
 impl Setting {
-    /// All but those that only the scenarios of own packages use.
+    /// All but those that only the scenarios of own packages and of the rules for versions use.
     pub(crate) const ALL: [Self; 30] = [
         Self::Host,
         Self::Path,
