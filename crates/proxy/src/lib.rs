@@ -60,7 +60,7 @@ pub use public_url::PublicUrl;
 pub use reason::Reason;
 pub use reason::served::ProxyCacheOutcome;
 pub use reason::too_large::recommended_cache_size;
-pub use records::{Ownership, RecordSource, RepositoryRecords, Revocation};
+pub use records::{Ownership, RecordSource, RepositoryRecords, Revocation, WithdrawalChange};
 pub use redact::redacted;
 pub use request::{ClientInfo, ProxyRequest, RangeClient, WARM_FOR_ANY_HOST, WARM_HEADER};
 pub use route::{Route, RouteId, Routes, reading};

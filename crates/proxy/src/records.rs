@@ -66,6 +66,28 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Records that a user has lost access to some cached responses, so that all other members and disks remove them. This includes members
     /// and disks that are offline or are restored later. Waits only briefly, and returns `false` if the work continues in the background.
     fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool>;
+
+    /// Notes in the records of the mirror `route` which files its service has withdrawn or lists again. Waits only briefly.
+    fn note_withdrawals(
+        self: Arc<Self>,
+        route: Arc<Route>,
+        changes: Vec<WithdrawalChange>,
+    ) -> BoxFuture<'static, ()>;
+}
+
+/// A recorded file of a package that its service has withdrawn, or lists again.
+#[derive(Debug, Clone, Hash)]
+pub struct WithdrawalChange {
+    /// The package.
+    pub repository: String,
+    /// Its version.
+    pub version: String,
+    /// The index of its record.
+    pub index: Option<String>,
+    /// The file's name.
+    pub file: String,
+    /// False if the file is listed again.
+    pub is_withdrawn: bool,
 }
 
 /// Whose versions a name stands for, according to the ledger.

@@ -1,5 +1,6 @@
 //! A node: started from checked settings, run until a signal, reloaded and stopped.
 mod checks;
+mod denials;
 mod error;
 mod first_share;
 mod member;

@@ -189,10 +189,19 @@ impl ArtifactReader {
         }
         let pages = self.read_pages(site, artifact).await?;
         let earlier_records = artifact.records.clone();
+        let withdrawn_files = artifact.withdrawn_files.clone();
         spawn_blocking(move || {
             let pages = choose_pages(&record, &files, pages);
             let mut records = rules.describe(record, files, &pages, &earlier_records);
             records.iter_mut().for_each(ArtifactRecord::clear_readers);
+            for record in &mut records {
+                // The only file of npm may be stored under another name.
+                let is_npm = record.kind == RecordKind::Npm;
+                for file in &mut record.files {
+                    file.is_withdrawn = withdrawn_files.contains(&file.name)
+                        || is_npm && !withdrawn_files.is_empty();
+                }
+            }
             (records, sources)
         })
         .await

@@ -117,17 +117,51 @@ impl Artifacts {
                 request.kept || artifacts.iter().any(|artifact| !artifact.name.kind.is_hub());
             let earlier_files =
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
-            let artifacts = self.with_aliases(artifacts).await;
+            let artifacts = self.with_withdrawals(self.with_aliases(artifacts).await).await?;
+            let unwanted_warnings = artifacts.iter().filter_map(unwanted_warning).collect();
             let mut builder = ExportBuilder::new(reader, earlier_files, request.verify);
             let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
             omitted_names.extend(failures.keys().cloned());
             let bundle = builder.finish().await?;
             let lock_warnings = locked::verify(&request.locked, &omitted_names, bundle.records())?;
             let failures = failures.into_values().collect();
-            let warnings = [failures, warnings, dependency_warnings, lock_warnings].concat();
+            let warnings =
+                [failures, warnings, dependency_warnings, lock_warnings, unwanted_warnings]
+                    .concat();
             Ok(PreparedExport { bundle, left_out: omitted_names, missing_members, warnings })
         })
     }
+
+    /// Finds the withdrawn files of the versions that have no record.
+    async fn with_withdrawals(
+        &self,
+        mut artifacts: Vec<Artifact>,
+    ) -> Result<Vec<Artifact>, KeepError> {
+        if artifacts.iter().all(|artifact| artifact.later_pages.is_none()) {
+            return Ok(artifacts);
+        }
+        let search = self.with_inventory(move |inventory| {
+            for artifact in &mut artifacts {
+                inventory.find_withdrawals(artifact);
+            }
+            Ok(artifacts)
+        });
+        Ok(search.await?.0)
+    }
+}
+
+/// Warns of a denied or withdrawn version. The bundle has it anyway, because it may be the only backup.
+fn unwanted_warning(artifact: &Artifact) -> Option<String> {
+    let state = match (artifact.denial(), artifact.is_withdrawn()) {
+        (Some(_), _) => {
+            "is denied here, but a bundle carries no rules; deny it at the other site too, or remove it with rm and export again"
+        }
+        (None, true) => {
+            "is withdrawn by its service; the other site will serve it to clients that pin it"
+        }
+        (None, false) => return None,
+    };
+    Some(format!("{} is in the bundle, and {state}", artifact.versioned_name()))
 }
 
 /// Adds `artifacts` to a bundle. If `is_partial`, some may fail, but not all. Returns the message for each of those, by its name.

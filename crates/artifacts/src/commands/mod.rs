@@ -8,6 +8,7 @@
 //! | `choices.rs` | the files that are kept for a branch or tag |
 //! | `records.rs` | the records of stored versions, and `POST /api/choices` |
 //! | `chores.rs` | the changes that a node makes by itself |
+//! | `withdrawals.rs` | the notes that a service has withdrawn files |
 //! | `purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
 //! | `remove.rs` | `rm` |
 //! | `tag.rs` | `tag` |
@@ -35,6 +36,7 @@ mod remove;
 mod tag;
 mod verify;
 mod verify_report;
+mod withdrawals;
 
 pub use card::ModelCard;
 pub use confirm::Confirmation;

@@ -13,7 +13,7 @@ use straightway_proxy::route::Route;
 use crate::fault::KeepFault;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
-const MIN_COMMIT_DIGITS: usize = 7;
+pub(super) const MIN_COMMIT_DIGITS: usize = 7;
 
 /// One stored version of a model, image or package. An image with several tags yields one `Artifact` per tag.
 #[derive(Debug, Clone)]
@@ -53,6 +53,10 @@ pub struct Artifact {
     pub lacks_digest_url: bool,
     /// Why clients do not get this kept version, unless lost files or lists explain that.
     pub fault: Option<KeepFault>,
+    /// The names of the files that the service has withdrawn. Without a record, see [`Inventory::find_withdrawals`](super::Inventory::find_withdrawals).
+    pub(crate) withdrawn_files: BTreeSet<String>,
+    /// The stored pages of a package, if they may show a withdrawal and have not been read.
+    pub(crate) later_pages: Option<Arc<[PageHead]>>,
     /// The artifact's files, sorted by name. For an image, these are the layers and configurations.
     pub files: Vec<ArtifactFile>,
     /// The stored file lists, descriptions, manifests and index pages. A manifest precedes the manifests that it refers to.
@@ -69,6 +73,16 @@ pub struct Artifact {
     pub(super) absent_keys: Vec<StoredKey>,
     /// The cache keys of the blobs that are kept for this version.
     pub(super) kept_blobs: Vec<String>,
+}
+
+/// A stored answer for the page of a package.
+#[derive(Debug)]
+pub(crate) struct PageHead {
+    pub(super) key: String,
+    pub(super) path: String,
+    pub(super) stored_ms: u64,
+    pub(super) etag: Option<String>,
+    pub(super) is_gone: bool,
 }
 
 /// A manifest attached to an image, such as a signature or another OCI referrer.
@@ -191,6 +205,16 @@ impl Artifact {
     /// Whether the model was imported from a local folder, and so exists at no origin.
     pub fn is_own(&self) -> bool {
         self.records.iter().any(|record| record.is_own)
+    }
+
+    /// Whether the service has withdrawn one of the version's files.
+    pub fn is_withdrawn(&self) -> bool {
+        !self.withdrawn_files.is_empty()
+    }
+
+    /// The message with which `deny` or `deny_file` refuses this version.
+    pub fn denial(&self) -> Option<String> {
+        self.route.denial(&self.name.repository, self.revision.as_deref())
     }
 
     /// Whether clients get this version if they name no version.

@@ -30,6 +30,9 @@ pub trait Holdings {
 
     /// Requests a kept artifact as a client would, and returns why that fails. `absent_keys` are its kept keys that no cache has.
     fn fault_of(&self, artifact: &Artifact, absent_keys: &[String]) -> Option<KeepFault>;
+
+    /// Returns the keys of the page at `path` for clients without a login. `link` is one of its links, and tells the clients' host name.
+    fn anonymous_keys(&self, artifact: &Artifact, path: &str, link: Option<&str>) -> Vec<String>;
 }
 
 /// A version that is protected from eviction, with the responses that belong to it.

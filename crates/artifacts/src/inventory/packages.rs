@@ -1,15 +1,20 @@
 //! Derives the versions of a package from its stored files. No client needs all files of a version, so only stored files count.
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 
-use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
 
-use super::artifact::Artifact;
+use super::artifact::{Artifact, PageHead};
 use super::batch::ProbeBatch;
 use super::files::{FileContent, UnmeasuredFile, measure};
 use super::kept::RepositoryKeep;
 use super::repository::StoredRepository;
+
+/// Maximum number of a package's stored pages that are compared. It has one for each form, host name and login.
+const MAX_PAGES: usize = 16;
 
 type FoundKeys<'a> = Vec<(&'a StoredKey, ProbeResult)>;
 
@@ -19,6 +24,8 @@ pub(super) async fn list_versions(
 ) -> Vec<Artifact> {
     let keys: Vec<_> = repository.subjects().collect();
     let results = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
+    let unversioned = keys.iter().zip(&results).filter(|((_, it), _)| it.version.is_none());
+    let page_heads = page_heads(repository, unversioned.map(|((key, _), result)| (*key, result)));
     let mut files: BTreeMap<String, BTreeMap<_, FoundKeys<'_>>> = BTreeMap::new();
     let mut documents: BTreeMap<Option<String>, Vec<&StoredKey>> = BTreeMap::new();
     for ((key, subject), result) in
@@ -65,6 +72,7 @@ pub(super) async fn list_versions(
             }
         }
         let times = files.values().flatten().map(|(_, result)| result.stored_ms());
+        artifact.later_pages = times.clone().max().and_then(|ms| if_later(&page_heads, ms));
         artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
@@ -93,6 +101,44 @@ pub(super) async fn list_versions(
         versions.push(artifact);
     }
     versions
+}
+
+/// Returns the answers for the repository's page among `responses`, the latest first.
+fn page_heads<'a>(
+    repository: &StoredRepository,
+    responses: impl Iterator<Item = (&'a StoredKey, &'a ProbeResult)>,
+) -> Arc<[PageHead]> {
+    let kind = RecordKind::of(repository.preset.about().name);
+    let mut pages = Vec::new();
+    for (key, result) in responses.filter(|(key, _)| key.form() == KeyForm::Whole) {
+        let path = repository.path_of(key);
+        // npm's `NAME/TAG` has one version only.
+        let is_page = match kind {
+            Some(RecordKind::Npm) => {
+                path.to_ascii_lowercase().replace("%2f", "/").replace("%40", "@")
+                    == repository.name.to_ascii_lowercase()
+            }
+            Some(kind) => kind.rules().page(&repository.name, &path).is_some(),
+            None => false,
+        };
+        if is_page && (result.is_found || result.gone_ms.is_some()) {
+            pages.push(PageHead {
+                key: key.key.clone(),
+                path,
+                stored_ms: result.stored_ms().max(result.gone_ms.unwrap_or_default()),
+                etag: result.head.as_ref().and_then(|head| head.etag.clone()),
+                is_gone: result.gone_ms > Some(result.stored_ms()),
+            });
+        }
+    }
+    pages.sort_by_key(|page| Reverse(page.stored_ms));
+    pages.truncate(MAX_PAGES);
+    pages.into()
+}
+
+/// Returns `pages` if one has come after the file that was stored at `stored_ms`. An earlier page may predate the file.
+fn if_later(pages: &Arc<[PageHead]>, stored_ms: u64) -> Option<Arc<[PageHead]>> {
+    pages.first().is_some_and(|page| page.stored_ms > stored_ms).then(|| pages.clone())
 }
 
 fn file_from_keys<'a>(

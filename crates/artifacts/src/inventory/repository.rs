@@ -67,6 +67,8 @@ impl StoredRepository {
             has_lost_lists: false,
             lacks_digest_url: false,
             fault: None,
+            withdrawn_files: BTreeSet::new(),
+            later_pages: None,
             files: Vec::new(),
             documents: Vec::new(),
             keys: Vec::new(),

@@ -1,6 +1,7 @@
 //! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
@@ -11,17 +12,20 @@ use straightway_proxy::probe::{
 };
 use straightway_proxy::route::KeyRouteResolver;
 
-use super::artifact::Artifact;
+use super::artifact::{Artifact, MIN_COMMIT_DIGITS};
 use super::batch::{ProbeBatch, send_probes};
 use super::caches::SiteCaches;
 use super::files::FileContent;
 use super::kept::Holdings;
+use super::memory::WithdrawalMemory;
 use super::repository::StoredRepository;
 use super::tags::ObservedTagTargets;
 use super::{images, losses, models, packages, tags};
 
 /// The number of repositories processed per batch, which bounds the file lists held in memory.
 const REPOSITORIES_PER_BATCH: usize = 128;
+/// How long a scan reads pages to find withdrawals. The next scan goes on from there.
+const PAGE_READING_TIME: Duration = Duration::from_secs(20);
 
 /// The times of the last pulls in milliseconds since the Unix epoch, by repository and version.
 pub(crate) type LastPulls = HashMap<(String, String), u64>;
@@ -30,7 +34,9 @@ pub(crate) type LastPulls = HashMap<(String, String), u64>;
 #[derive(Clone, Copy)]
 pub struct Inventory<'a> {
     pub(super) caches: &'a SiteCaches,
-    holdings: &'a dyn Holdings,
+    pub(super) holdings: &'a dyn Holdings,
+    pub(super) memory: &'a WithdrawalMemory,
+    began_at: Instant,
     /// The key prefixes to restrict the scan to. Empty means no restriction.
     pub(crate) prefixes: &'a [String],
     /// A filter that returns `true` for the names of the repositories to include.
@@ -47,8 +53,17 @@ pub struct FileState {
 }
 
 impl<'a> Inventory<'a> {
-    pub(crate) fn new(caches: &'a SiteCaches, holdings: &'a dyn Holdings) -> Self {
-        Self { caches, holdings, prefixes: &[], is_wanted: &|_| true }
+    pub(crate) fn new(
+        caches: &'a SiteCaches,
+        holdings: &'a dyn Holdings,
+        memory: &'a WithdrawalMemory,
+    ) -> Self {
+        let began_at = Instant::now();
+        Self { caches, holdings, memory, began_at, prefixes: &[], is_wanted: &|_| true }
+    }
+
+    pub(super) fn has_time_for_pages(&self) -> bool {
+        self.began_at.elapsed() < PAGE_READING_TIME
     }
 
     /// Returns the distinct kinds of the node's mirrors.
@@ -233,6 +248,37 @@ impl<'a> Inventory<'a> {
         Ok((last_pulls, coverages))
     }
 
+    /// Returns the pulls of the versions that match `name`, also of those that are no longer stored.
+    ///
+    /// # Errors
+    /// A cache cannot be read.
+    pub fn pulls_of(
+        &self,
+        name: &ArtifactName,
+    ) -> Result<Vec<(ArtifactName, PullStats)>, InventoryError> {
+        let mut by_version = BTreeMap::<_, PullStats>::new();
+        for response in self.caches.query_all(&self.keys_query(name, true))? {
+            let CacheQueryResponse::Keys { pulls, .. } = response else { continue };
+            for (repository, version, count) in pulls {
+                let digits = version.rsplit(':').next().unwrap_or_default();
+                let is_named = |wanted: &str| {
+                    let wanted_digits = wanted.rsplit(':').next().unwrap_or_default();
+                    wanted == version
+                        || name.kind.has_blobs()
+                            && wanted_digits.len() >= MIN_COMMIT_DIGITS
+                            && digits.starts_with(wanted_digits)
+                };
+                if name.version.as_deref().is_none_or(is_named) {
+                    by_version.entry((repository, version)).or_default().add(&count);
+                }
+            }
+        }
+        let named = by_version.into_iter().map(|((repository, version), pulls)| {
+            (ArtifactName { repository, version: Some(version), ..name.clone() }, pulls)
+        });
+        Ok(named.collect())
+    }
+
     /// Whether any member has failed to respond so far, so that the results may be incomplete.
     pub fn lacks_member(&self) -> bool {
         !self.caches.missing_members().is_empty()
@@ -345,6 +391,9 @@ async fn list_versions(
             .as_ref()
             .and_then(|revision| records.get(revision).cloned())
             .unwrap_or_default();
+        let files = version.records.iter().flat_map(|record| &record.files);
+        let withdrawn = files.filter(|file| file.is_withdrawn);
+        version.withdrawn_files = withdrawn.map(|file| file.name.clone()).collect();
     }
     versions.sort_by_key(Artifact::is_default);
     versions

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use straightway_ledger::ItemId;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::RepositoryRecords;
+use straightway_proxy::transfer::BundleOperator;
 
 use crate::fault::KeepFault;
 use crate::inventory::{Artifact, Holdings, KeptVersion, block_on_task};
@@ -80,5 +82,15 @@ impl Holdings for NodeHoldings {
         };
         let mut keeps = self.kept_versions.as_ref()?.keeps_of(artifact).into_iter();
         keeps.find_map(|(id, _)| self.faults.borrow_mut().entry(id).or_insert_with_key(run).clone())
+    }
+
+    fn anonymous_keys(&self, artifact: &Artifact, path: &str, link: Option<&str>) -> Vec<String> {
+        let route = Some(artifact.route.name().to_string());
+        let operator = BundleOperator { route, ..BundleOperator::default() };
+        let kind = RecordKind::of(artifact.name.kind.about().name);
+        let mirror =
+            kind.and_then(|kind| self.keeps.proxy()?.select_mirror(&operator, kind, None).ok());
+        let requests = mirror.iter().flat_map(|mirror| mirror.anonymous_requests(path, link));
+        requests.map(|request| request.key().to_owned()).collect()
     }
 }

@@ -17,9 +17,9 @@ use straightway_proxy::probe::InventoryError;
 use straightway_proxy::route::MirrorKeys;
 use straightway_proxy::{
     ChangeSnapshot, Membership, Ownership, Proxy, RecordSource, RepositoryRecords, Revocation,
-    Route,
+    Route, WithdrawalChange,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use self::holdings::NodeHoldings;
@@ -27,7 +27,7 @@ use self::proxy_view::ProxyMembership;
 use self::revocations::RevocationRecorder;
 use crate::cluster::ClusterLink;
 use crate::error::KeepError;
-use crate::inventory::{Inventory, MissingMember, SiteCaches};
+use crate::inventory::{Inventory, MissingMember, SiteCaches, WithdrawalMemory};
 use crate::keep::Keeps;
 use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys, time_allowance};
 
@@ -50,6 +50,9 @@ pub struct Artifacts {
     operator_permits: Arc<Semaphore>,
     client_permits: Arc<Semaphore>,
     revocations: RevocationRecorder,
+    withdrawal_memory: Arc<WithdrawalMemory>,
+    /// Held while a withdrawal is committed.
+    pub(crate) withdrawal_turn: Arc<Mutex<()>>,
 }
 
 impl Artifacts {
@@ -73,6 +76,8 @@ impl Artifacts {
                 operator_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
                 client_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
                 revocations: RevocationRecorder::new(ledger.clone()),
+                withdrawal_memory: Arc::default(),
+                withdrawal_turn: Arc::default(),
                 ledger,
             }))
         })
@@ -131,6 +136,7 @@ impl Artifacts {
             .ok_or_else(|| InventoryError::Refused("the node has no mirror".into()))?;
         let local_cache = proxy.local_cache();
         let keeps = self.keeps.clone();
+        let memory = self.withdrawal_memory.clone();
         let permit = semaphore.clone().acquire_owned().await;
         let task = self.ledger.runtime.spawn_blocking(move || {
             let _permit = permit;
@@ -138,7 +144,7 @@ impl Artifacts {
             let allowance = time_allowance(&keeps.ledger.copy) / 4;
             let caches = SiteCaches::new(local_cache, keeps.cluster().cloned(), allowance);
             let holdings = NodeHoldings::new(keeps, reports_losses);
-            Ok((work(Inventory::new(&caches, &holdings))?, caches.missing_members()))
+            Ok((work(Inventory::new(&caches, &holdings, &memory))?, caches.missing_members()))
         });
         task.await.unwrap_or(Err(InventoryError::Unreadable))
     }
@@ -252,6 +258,14 @@ impl RecordSource for Artifacts {
 
     fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool> {
         Box::pin(self.revocations.record(revocation))
+    }
+
+    fn note_withdrawals(
+        self: Arc<Self>,
+        route: Arc<Route>,
+        changes: Vec<WithdrawalChange>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.record_withdrawals(route, changes))
     }
 
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>> {

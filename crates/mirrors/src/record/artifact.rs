@@ -128,6 +128,9 @@ pub struct RecordedFile {
     /// True if the operator deliberately excluded the file.
     #[serde(default, rename = "omitted", skip_serializing_if = "std::ops::Not::not")]
     pub is_omitted: bool,
+    /// For a package: true if its service has listed the file and no longer does. A later record of the file replaces this.
+    #[serde(default, rename = "withdrawn", skip_serializing_if = "std::ops::Not::not")]
+    pub is_withdrawn: bool,
     /// Who could read the file at this site when it was imported or kept. Bundles omit it.
     #[serde(default, skip_serializing_if = "FileReaders::is_unknown")]
     pub readers: FileReaders,
@@ -154,6 +157,7 @@ impl RecordedFile {
             attributes: None,
             path: None,
             is_omitted: false,
+            is_withdrawn: false,
             readers: FileReaders::default(),
             blob: None,
             media_type: None,

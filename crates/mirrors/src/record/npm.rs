@@ -1,4 +1,6 @@
 //! Records npm package versions, and builds the registry's package document from those records.
+mod tags;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::{BASE64, HEXLOWER};
@@ -8,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
+use super::listing::{WITHDRAWN, is_marked_withdrawn};
 use super::names::{encoded_path, is_package_tag, is_word};
 use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use super::{PageEdits, PageEntry};
@@ -57,6 +60,12 @@ struct PackageDocument {
     /// Whether no allowed version can take the place of `latest`.
     #[serde(skip)]
     lacks_latest: bool,
+    /// The versions that are listed only for clients that have pinned them.
+    #[serde(skip)]
+    withdrawn: BTreeSet<String>,
+    /// The recorded tags of those versions.
+    #[serde(skip)]
+    withdrawn_tags: BTreeMap<String, String>,
 }
 
 /// One version's metadata as JSON text. It is not parsed, because a package's versions can total tens of MiB, and ten times that when
@@ -266,8 +275,13 @@ impl PackagePage for PackageDocument {
     ) -> bool {
         let version_number = &version.version;
         let mut has_moved_tag = false;
+        let is_withdrawn = edit.is_withdrawn(file, self.versions.contains_key(version_number));
         for tag in tags.iter().filter(|_| edit == PageMergeMode::Override) {
-            has_moved_tag |= self.advance_tag(tag, version_number);
+            if is_withdrawn {
+                self.withdrawn_tags.insert((*tag).to_owned(), version_number.clone());
+            } else {
+                has_moved_tag |= self.advance_tag(tag, version_number);
+            }
         }
         if let Some(description) = version.description.as_ref().filter(|_| !self.is_read)
             && self
@@ -284,11 +298,18 @@ impl PackagePage for PackageDocument {
             .versions
             .get(version_number)
             .is_some_and(|entry| edit == PageMergeMode::AddMissing || entry.tarball == link)
+            && !is_withdrawn
             && !self.contradicts(version, file, &link)
         {
             return has_moved_tag;
         }
-        self.versions.insert(version_number.clone(), to_document_entry(version, file, link).into());
+        let mut entry = to_document_entry(version, file, link);
+        // For a range, clients pass over a deprecated version.
+        if is_withdrawn {
+            entry["deprecated"] = WITHDRAWN.into();
+            self.withdrawn.insert(version_number.clone());
+        }
+        self.versions.insert(version_number.clone(), entry.into());
         self.latest_dates.entry(version_number.clone()).or_insert_with(|| latest_date(version));
         self.repair_dangling_tags();
         true
@@ -302,6 +323,10 @@ impl PackagePage for PackageDocument {
     fn pass(&mut self, entry: PageEntry<'_>, edits: &PageEdits) -> Option<Vec<u8>> {
         if edits.refusals.contains_key(&entry.name) {
             return None;
+        }
+        // The tags of refused versions must not move to a withdrawn one.
+        if !edits.refusals.is_empty() && is_marked_withdrawn(&entry) {
+            self.withdrawn.insert(entry.name.clone());
         }
         let comma = if self.passed.is_empty() { "" } else { "," };
         let name = format!("{comma}{}:", json!(entry.name));
@@ -322,6 +347,7 @@ impl PackagePage for PackageDocument {
         if !edits.refusals.is_empty() {
             self.restrict(&edits.refusals);
         }
+        self.lower_withdrawn_tags();
         let wants_dates = !is_abbreviated(edits.accept);
         if self.has_dates || !self.is_read || wants_dates && edits.is_substitute {
             for (number, date) in &self.latest_dates {
@@ -339,7 +365,8 @@ impl PackagePage for PackageDocument {
         // Add a `latest` tag if there is none, because `npm install NAME` needs it to choose a version.
         if let Some(latest_version) =
             self.versions.keys().chain(&self.passed).max_by_key(|number| {
-                (prerelease_label(number).next().is_none(), version_sort_key(number))
+                let is_release = prerelease_label(number).next().is_none();
+                (!self.withdrawn.contains(*number), is_release, version_sort_key(number))
             })
             && !self.lacks_latest
         {
@@ -379,17 +406,6 @@ impl PackagePage for PackageDocument {
 }
 
 impl PackageDocument {
-    /// Points the dist-tag `tag` to `version` if the tag is unset or points to a lower version, and returns whether it changed. Tags never
-    /// move backwards, so the order of imports does not matter.
-    fn advance_tag(&mut self, tag: &str, version: &str) -> bool {
-        let is_newer = self.tags.get(tag).and_then(Value::as_str).map(version_sort_key)
-            < Some(version_sort_key(version));
-        if is_newer {
-            self.tags.insert(tag.to_owned(), version.into());
-        }
-        is_newer
-    }
-
     /// Moves the tags off the refused versions, and names those in `policyRestrictions`, whose message npm prints for a pin.
     fn restrict(&mut self, refusals: &BTreeMap<String, String>) {
         let latest = self.tags.get("latest").and_then(Value::as_str).map(version_sort_key);
@@ -422,25 +438,6 @@ impl PackageDocument {
         lines.extend(restrictions.get("message").and_then(Value::as_str));
         let restrictions = json!({ "message": lines.join("\n"), "versions": versions });
         self.others.insert("policyRestrictions".into(), restrictions);
-    }
-
-    /// Repoints each dist-tag whose version is unavailable to the newest older version with the same pre-release label. Drops the tag if
-    /// there is no such version.
-    fn repair_dangling_tags(&mut self) {
-        self.tags.retain(|_, tag_target| {
-            let named = tag_target.as_str().unwrap_or_default();
-            if self.versions.contains_key(named) || self.passed.contains(named) {
-                return true;
-            }
-            let older_versions = self.versions.keys().chain(&self.passed).filter(|candidate| {
-                prerelease_label(candidate).eq(prerelease_label(named))
-                    && version_sort_key(candidate) < version_sort_key(named)
-            });
-            older_versions
-                .max_by_key(|candidate| version_sort_key(candidate))
-                .map(|candidate| *tag_target = json!(candidate))
-                .is_some()
-        });
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
+use super::listing::WITHDRAWN;
 use super::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
 use super::pypi_head::ProjectMetadata;
 use super::pypi_link::{PageLink, escape_html, metadata_link, without_query};
@@ -327,13 +328,18 @@ impl PackagePage for ProjectPage {
         let is_current = |link: &PageLink| {
             link.leads_to(&url) && (file.yanked.is_none() || link.yank_reason().is_some())
         };
+        let is_withdrawn = edit.is_withdrawn(file, existing_link.is_some());
         if existing_link.is_some_and(|link| edit == PageMergeMode::AddMissing || is_current(link))
+            && !is_withdrawn
             && !self.contradicts(release, file, &url)
         {
             return false;
         }
-        let yank_reason =
-            existing_link.and_then(PageLink::yank_reason).or_else(|| file.yanked.clone());
+        let yank_reason = if is_withdrawn {
+            Some(WITHDRAWN.to_owned())
+        } else {
+            existing_link.and_then(PageLink::yank_reason).or_else(|| file.yanked.clone())
+        };
         self.links.insert(
             file.name.clone(),
             PageLink::for_file(&RecordedFile { yanked: yank_reason, ..file.clone() }, url),

@@ -67,6 +67,13 @@ pub enum PageMergeMode {
     Override,
 }
 
+impl PageMergeMode {
+    /// Whether a page must mark `file` as withdrawn. `is_listed` says whether its source has the file.
+    pub(super) fn is_withdrawn(self, file: &RecordedFile, is_listed: bool) -> bool {
+        file.is_withdrawn && (self == Self::Override || !is_listed)
+    }
+}
+
 /// All inputs of a page besides its sources.
 #[derive(Debug, Clone, Hash)]
 pub struct PageEdits {

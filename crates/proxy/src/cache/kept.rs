@@ -62,8 +62,16 @@ impl HttpCache {
                 && self.is_kept_by_commit(request, &stale.head));
         if is_withdrawn {
             self.warn_withdrawn(request, status);
+            if matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE) {
+                self.withdrawal_warnings.lock().insert((StatusCode::GONE, request.key()), ());
+            }
         }
         is_withdrawn
+    }
+
+    /// Whether the kept response at `key` has stood in for a 404 or 410 since the last call.
+    pub(crate) fn take_disappearance(&self, key: &str) -> bool {
+        self.withdrawal_warnings.lock().remove((StatusCode::GONE, key)).is_some()
     }
 
     /// Whether `stale` stays cached when the origin sends an uncacheable response, such as a captive portal page. Only kept

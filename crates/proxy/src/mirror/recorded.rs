@@ -157,6 +157,16 @@ impl<'a> RecordReader<'a> {
         self.readable_head(path).await.is_some()
     }
 
+    /// Like [`Self::may_read`], for any path of a recorded file.
+    pub(super) async fn may_read_any(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool {
+        for path in record.candidate_paths(file) {
+            if self.may_read(&path).await {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Like [`Self::may_read`], but false if other bytes than those of `file` are stored at `path`.
     pub(super) async fn serves(&self, path: &str, file: &RecordedFile) -> bool {
         self.readable_head(path)

@@ -55,10 +55,11 @@ impl LocalCache {
                 let repository = repository.clone();
                 let name =
                     ArtifactName { kind, repository, version: None, is_beginning: *is_prefix };
+                let has_all_clients = !is_prefix && prefixes.is_empty();
                 CacheQueryResponse::Keys {
                     repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
                     coverage: self.mirrors.pulls.coverage(),
-                    pulls: self.mirrors.pulls.counts_for(&name),
+                    pulls: self.mirrors.pulls.counts_for(&name, has_all_clients),
                 }
             }
             CacheQuery::Probes(probes) => CacheQueryResponse::Probes(self.probe_all(probes)),
@@ -184,12 +185,15 @@ impl LocalCache {
         // The cache remembers only recent evictions, and forgets them on restart. So also assume an eviction if the cache has been full and
         // a name entry points to a missing body.
         let is_orphan = has_been_full && matches!(probe, Probe::Body { is_named: true, .. });
-        let found = store
-            .inspect(key, max_len as u64)
-            .filter(|(entry, _)| entry.head.status() == StatusCode::OK);
+        let stored = store.inspect(key, max_len as u64);
+        let gone_ms = stored.as_ref().and_then(|(entry, _)| {
+            let is_gone = matches!(entry.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE);
+            is_gone.then(|| entry.head.times().received.unix_ms())
+        });
+        let found = stored.filter(|(entry, _)| entry.head.status() == StatusCode::OK);
         let Some((entry, body)) = found else {
             let was_evicted = store.was_evicted(key) || is_orphan && !store.may_contain(key);
-            return ProbeResult { was_evicted, ..ProbeResult::default() };
+            return ProbeResult { was_evicted, gone_ms, ..ProbeResult::default() };
         };
         let headers = entry.head.headers();
         let (stored_bytes, has_evicted_slices) = store.stored_bytes(&entry);
@@ -211,7 +215,7 @@ impl LocalCache {
         let striped_body = entry.sliced_body().filter(|body| body.slices.is_striped);
         let slices = striped_body.map(|body| Box::new(store.stored_slice_set(&body)));
         let was_evicted = has_evicted_slices || is_orphan;
-        ProbeResult { is_found: true, len, stored_bytes, was_evicted, head, slices }
+        ProbeResult { is_found: true, len, stored_bytes, was_evicted, gone_ms, head, slices }
     }
 }
 

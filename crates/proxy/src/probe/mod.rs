@@ -8,6 +8,6 @@ pub use question::{
     StoredKey,
 };
 
-pub use crate::mirror::pulls::{PullClient, PullCoverage, PullStats, PullTable};
+pub use crate::mirror::pulls::{LATEST_CLIENTS, PullClient, PullCoverage, PullStats, PullTable};
 
 pub use crate::key::KeyForm;

@@ -54,7 +54,7 @@ pub enum CacheQueryResponse {
     Keys {
         /// The selected repositories that have stored keys.
         repositories: Vec<RepositoryKeys>,
-        /// The pull counts, by repository and version.
+        /// The pull counts, by repository and version. They have all clients only if the query names one repository, without `prefixes`.
         pulls: Vec<(String, String, PullStats)>,
         /// The time periods in which every pull was counted in `pulls`. Earlier releases omit this field.
         #[serde(default)]
@@ -121,6 +121,9 @@ pub struct ProbeResult {
     pub stored_bytes: u64,
     /// Whether eviction is the presumed cause if data is missing. The flag may be set even if nothing is missing.
     pub was_evicted: bool,
+    /// When a 404 or 410 was stored in place of the response, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gone_ms: Option<u64>,
     /// Metadata from the response's headers. `None` for [`Probe::Body`], or if the response was not found.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head: Option<Box<ProbedHead>>,
@@ -172,6 +175,7 @@ impl ProbeResult {
             (result.is_whole(), result.is_found, result.stored_bytes, result.stored_ms())
         };
         let was_evicted = self.was_evicted || other.was_evicted;
+        let gone_ms = self.gone_ms.max(other.gone_ms);
         // For a body spread across members, prefer the newer version even if it looks less complete, because each member may hold only a
         // few of its slices.
         let is_better = if self.slices.is_some()
@@ -187,7 +191,7 @@ impl ProbeResult {
             slices.merge(&other_slices);
             best.stored_bytes = slices.bytes();
         }
-        Self { was_evicted, ..best }
+        Self { was_evicted, gone_ms, ..best }
     }
 
     /// Returns when the response was stored, in Unix milliseconds, or 0 if the probe read no headers.

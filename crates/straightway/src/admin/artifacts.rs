@@ -16,7 +16,7 @@ use straightway_proxy::usage::{
 use super::messages::{AdminBody, json_response};
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
-use crate::artifacts::row::{ArtifactList, ArtifactRow};
+use crate::artifacts::row::{ArtifactList, ArtifactRow, PullRow, UnstoredRow};
 use crate::http::problem::Problem;
 use crate::http::purge::preview_document;
 use crate::objects::MissingMember;
@@ -72,6 +72,7 @@ pub(super) async fn list(
                     list.total += 1;
                     if list.total <= limit {
                         inventory.try_as_client(&mut artifact);
+                        inventory.find_withdrawals(&mut artifact);
                         list.artifacts.push(ArtifactRow::from_artifact(
                             artifact,
                             includes_files,
@@ -80,14 +81,20 @@ pub(super) async fn list(
                     }
                 }
             })?;
+            if includes_files && list.total == 0 {
+                let pulled = inventory.pulls_of(&name)?.into_iter().take(limit);
+                list.not_stored.extend(pulled.map(|(name, pulls)| UnstoredRow {
+                    versioned_name: name.to_string(),
+                    pulls: PullRow::new(pulls, true),
+                }));
+            }
         }
         Ok(list)
     });
     let (mut list, missing_members) = listing.await?;
-    for row in list.artifacts.iter_mut().filter(|_| !shows_clients) {
-        row.last_client = None;
-        row.last_token = None;
-        row.recent_clients.clear();
+    if !shows_clients {
+        list.artifacts.iter_mut().for_each(|row| row.pulls.hide_clients());
+        list.not_stored.iter_mut().for_each(|row| row.pulls.hide_clients());
     }
     let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
     let (stems, stored_files): (Vec<_>, Vec<_>) =

@@ -7,7 +7,7 @@ use straightway_artifacts::keep::KeptVersions;
 use straightway_artifacts::keep::messages::ReplicaShortage;
 use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::probe::PullClient;
+use straightway_proxy::probe::{LATEST_CLIENTS, PullClient, PullStats};
 
 use crate::objects::MissingMember;
 
@@ -19,10 +19,38 @@ pub(crate) struct ArtifactList {
     pub(crate) total: usize,
     /// The cluster members that did not respond. Files stored only on them are reported as missing.
     pub(crate) missing_members: Vec<MissingMember>,
+    /// For one name with its files: the versions that clients have pulled and that are not stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_stored: Vec<UnstoredRow>,
+}
+
+/// A version that clients have pulled, and that has since been removed or evicted.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UnstoredRow {
+    pub(crate) versioned_name: String,
+    #[serde(flatten)]
+    pub(crate) pulls: PullRow,
+}
+
+/// The pulls of a version.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PullRow {
+    #[serde(rename = "pulls")]
+    pub(crate) count: u64,
+    pub(crate) last_pulled_ms: Option<u64>,
+    pub(crate) last_client: Option<IpAddr>,
+    pub(crate) last_token: Option<String>,
+    /// The clients that last pulled the version, the most recent first.
+    #[serde(default)]
+    pub(crate) recent_clients: Vec<PullClient>,
+    /// If a member has dropped clients for lack of room, the time of their latest pull.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) clients_dropped_until_ms: Option<u64>,
 }
 
 /// One stored version of a model, image or package, as listed by `/api/artifacts`.
 #[derive(Debug, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent fields of the API")]
 pub(crate) struct ArtifactRow {
     pub(crate) name: String,
     /// The artifact name qualified with this version, so that it selects no other version.
@@ -49,13 +77,14 @@ pub(crate) struct ArtifactRow {
     /// When the version was first imported or protected from eviction, in milliseconds since the Unix epoch. Falls back to the time when it
     /// was cached.
     pub(crate) arrived_ms: Option<u64>,
-    pub(crate) pulls: u64,
-    pub(crate) last_pulled_ms: Option<u64>,
-    pub(crate) last_client: Option<IpAddr>,
-    pub(crate) last_token: Option<String>,
-    /// The clients that last pulled the version, the most recent first.
-    #[serde(default)]
-    pub(crate) recent_clients: Vec<PullClient>,
+    /// Whether the service has withdrawn a file of the version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) withdrawn: bool,
+    /// The message with which the mirror's rules refuse the version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) denied: Option<String>,
+    #[serde(flatten)]
+    pub(crate) pulls: PullRow,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) files: Option<Vec<FileRow>>,
 }
@@ -100,6 +129,28 @@ pub(crate) struct FileRow {
     /// The common prefix of the cache keys that hold the file's body. `None` if the body is not completely stored.
     #[serde(skip)]
     pub(crate) stem: Option<String>,
+}
+
+impl PullRow {
+    pub(crate) fn new(mut pulls: PullStats, has_all_clients: bool) -> Self {
+        if !has_all_clients {
+            pulls.clients.truncate(LATEST_CLIENTS);
+        }
+        Self {
+            count: pulls.count,
+            last_pulled_ms: pulls.last_ms,
+            last_client: pulls.last_address,
+            last_token: pulls.last_token,
+            recent_clients: pulls.clients,
+            clients_dropped_until_ms: pulls.dropped_until_ms,
+        }
+    }
+
+    pub(crate) fn hide_clients(&mut self) {
+        self.last_client = None;
+        self.last_token = None;
+        self.recent_clients.clear();
+    }
 }
 
 impl KeptState {
@@ -173,14 +224,12 @@ impl ArtifactRow {
             state: KeptState::from_artifact(&artifact),
             files: include_files.then(|| artifact.files.iter().map(file).collect()),
             arrived_ms: kept_versions.arrived_ms(&artifact),
+            withdrawn: artifact.is_withdrawn(),
+            denied: artifact.denial(),
             revision: artifact.revision,
             pointers: artifact.pointers,
             platforms: artifact.platforms,
-            pulls: artifact.pulls.count,
-            last_pulled_ms: artifact.pulls.last_ms,
-            last_client: artifact.pulls.last_address,
-            last_token: artifact.pulls.last_token,
-            recent_clients: artifact.pulls.clients,
+            pulls: PullRow::new(artifact.pulls, include_files),
         }
     }
 }

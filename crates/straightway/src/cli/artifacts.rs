@@ -20,7 +20,7 @@ use super::question::MAX_RESPONSE_BYTES;
 use super::{argument_tips, tag_changes};
 use crate::admin::artifacts::MAX_LIMIT;
 use crate::artifacts::filter::{MirrorPrefixes, NameFilter};
-use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, KeptState};
+use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, KeptState, PullRow, UnstoredRow};
 use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::config::options::ConfigError;
@@ -30,6 +30,8 @@ use crate::shown::{count_with_noun, utc_time};
 const ENDPOINT: &str = "/api/artifacts";
 /// Number of hex digits to which tables shorten a commit hash or digest.
 const SHORT_HASH_DIGITS: usize = 12;
+const WITHDRAWN: &str =
+    "its service no longer lists it; unless it is denied, clients that pin it still get it";
 
 /// Whether `input` starts with a mirror kind and a colon, such as `huggingface:`.
 pub(super) fn has_kind(input: &str) -> bool {
@@ -142,7 +144,7 @@ pub(super) async fn fetch_all(admin: &Client) -> Result<ArtifactList, CommandFai
 }
 
 pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(), CommandFailure> {
-    let ArtifactList { artifacts: rows, total, missing_members } = list;
+    let ArtifactList { artifacts: rows, total, missing_members, .. } = list;
     MissingMembers::new(missing_members).warn("listed");
     if total > rows.len() {
         eprintln!("warning: only {} of {total} are listed; give a longer name", rows.len());
@@ -150,7 +152,10 @@ pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(
     if global.json {
         print_json(&rows)?;
     } else if !rows.is_empty() {
-        let headings = ["NAME", "REVISION", "SIZE", "COMPLETE", "KEPT", "LAST PULL", "ARRIVED"];
+        let mut headings =
+            vec!["NAME", "REVISION", "SIZE", "COMPLETE", "KEPT", "LAST PULL", "ARRIVED"];
+        let has_warnings = rows.iter().any(|row| row.withdrawn || row.denied.is_some());
+        headings.extend(has_warnings.then_some("WARNING"));
         let is_terminal = std::io::stdout().is_terminal();
         let cells = |row: &ArtifactRow| {
             let stored_size = human_bytes(row.stored_bytes);
@@ -160,15 +165,17 @@ pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(
                 None if row.state.lost => stored_size,
                 None => format!("{stored_size} or more"),
             };
-            vec![
+            let mut cells = vec![
                 row.name.clone(),
                 format_revision(row, is_terminal),
                 size,
                 format_completeness(row),
                 format_keep(row),
-                format_last_pull(row),
+                format_last_pull(&row.pulls),
                 format_date(row.arrived_ms),
-            ]
+            ];
+            cells.extend(has_warnings.then(|| format_warnings(row).to_owned()));
+            cells
         };
         print_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())?;
     }
@@ -204,6 +211,7 @@ pub(super) async fn describe(
         rows.retain(is_default);
     }
     if rows.is_empty() {
+        print_unstored(global, &list.not_stored)?;
         return report_no_match(global, "", Some(name));
     }
     for (index, row) in rows.iter().enumerate() {
@@ -318,9 +326,6 @@ fn request_target(name: &ArtifactName) -> String {
 }
 
 fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
-    let token = row.last_token.as_ref().map(|token| format!(" with the token {token}"));
-    let client = row.last_client.map(|address| format!(", by {address}"));
-    let last_pull = [Some(format_last_pull(row)), client, token].into_iter().flatten().collect();
     let total_suffix =
         row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
     let shortage =
@@ -333,15 +338,15 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
         ("complete", format_completeness(row)),
         ("kept", format_keep(row)),
         ("warning", shortage.unwrap_or_default()),
+        ("withdrawn", if row.withdrawn { WITHDRAWN.to_owned() } else { String::new() }),
+        ("denied", row.denied.clone().unwrap_or_default()),
         ("arrived", format_date(row.arrived_ms)),
-        ("pulls", row.pulls.to_string()),
-        ("last pull", last_pull),
     ] {
         if !text.is_empty() {
             print_line(&format!("{label:<11}{}", escape_controls(&text)))?;
         }
     }
-    print_clients(row)?;
+    print_pulls(&row.pulls)?;
     let cells = |file: &FileRow| {
         let state = match file.missing {
             None if file.kept && is_partly_kept(row) => Cow::Borrowed("stored, kept"),
@@ -368,7 +373,33 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
     print_table(&["FILE", "CHECKED", "DIGEST"], &files().map(check_cells).collect::<Vec<_>>())
 }
 
-fn print_clients(row: &ArtifactRow) -> std::io::Result<()> {
+fn print_unstored(global: &GlobalOptions, rows: &[UnstoredRow]) -> Result<(), CommandFailure> {
+    for row in rows {
+        if global.json {
+            print_json(row)?;
+        } else {
+            print_line(&format!("name       {}", escape_controls(&row.versioned_name)))?;
+            print_line("stored     no")?;
+            print_pulls(&row.pulls)?;
+            print_line("")?;
+        }
+    }
+    Ok(())
+}
+
+fn print_pulls(row: &PullRow) -> std::io::Result<()> {
+    let token = row.last_token.as_ref().map(|token| format!(" with the token {token}"));
+    let client = row.last_client.map(|address| format!(", by {address}"));
+    let last_pull: String =
+        [Some(format_last_pull(row)), client, token].into_iter().flatten().collect();
+    print_line(&format!("pulls      {}", row.count))?;
+    print_line(&format!("last pull  {}", escape_controls(&last_pull)))?;
+    if let Some(time_ms) = row.clients_dropped_until_ms {
+        print_line(&format!(
+            "warning    some clients whose last pull was at or before {} are dropped, for lack of room; search the access log for them",
+            utc_time(time_ms)
+        ))?;
+    }
     if row.recent_clients.is_empty() {
         let is_hidden = row.last_pulled_ms.is_some() && row.last_client.is_none();
         let hint = "pulled by  shown only with the admin token; give it with --token-file";
@@ -437,7 +468,16 @@ fn is_partly_kept(row: &ArtifactRow) -> bool {
     (1..row.state.total_files).contains(&row.state.kept_files)
 }
 
-fn format_last_pull(row: &ArtifactRow) -> String {
+fn format_warnings(row: &ArtifactRow) -> &'static str {
+    match (row.withdrawn, row.denied.is_some()) {
+        (true, true) => "withdrawn, denied",
+        (true, false) => "withdrawn",
+        (false, true) => "denied",
+        (false, false) => "-",
+    }
+}
+
+fn format_last_pull(row: &PullRow) -> String {
     row.last_pulled_ms.map_or("-".to_owned(), time_ago)
 }
 

@@ -42,7 +42,7 @@ impl ReloadArgs {
         if global.json {
             print_json(&report)?;
         } else if !global.quiet {
-            let ReloadReport { changed, needs_restart, tokens, files, warnings } = report;
+            let ReloadReport { changed, needs_restart, tokens, files, denied, warnings } = report;
             for warning in &warnings {
                 eprintln!("{}", escape_controls(warning));
             }
@@ -54,6 +54,9 @@ impl ReloadArgs {
             }
             if !files.is_empty() {
                 print_line(&escape_controls(&format!("new content: {}", files.join(", "))))?;
+            }
+            for name in &denied {
+                print_line(&escape_controls(&format!("stored, and now denied: {name}")))?;
             }
             if !needs_restart.is_empty() {
                 print_line(&escape_controls(&format!(

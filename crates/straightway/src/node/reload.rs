@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 
 use super::checks::check_exposure;
+use super::denials;
 use crate::auth::TokenChange;
 use crate::config::groups::{self, ListenerSettings, LiveSettings, Settings};
 use crate::config::named_files::ReferencedFile;
@@ -178,7 +179,12 @@ impl Reloader {
             add_result.map_err(|error| ReloadError::Refused(error.into()))?;
             self.disks.clone_from(&new_config.storage_settings.disks);
         }
-        self.apply(&node, new_config, token_changes)
+        let old_routes = node.proxy().map(|proxy| proxy.routes.load_full());
+        let mut report = self.apply(&node, new_config, token_changes)?;
+        if let Some(old_routes) = old_routes {
+            denials::report_new(&node, &old_routes, &mut report).boxed().await;
+        }
+        Ok(report)
     }
 
     /// Whether the new storage settings `storage_settings` can be applied without a restart. They must keep every working disk, and the
@@ -272,6 +278,7 @@ impl Reloader {
             needs_restart: pending_settings,
             tokens: token_changes,
             files,
+            denied: Vec::new(),
             warnings,
         })
     }
@@ -316,10 +323,13 @@ impl Reloader {
 /// Logs the outcome of a reload.
 fn log_outcome(outcome: &ReloadOutcome) {
     match outcome {
-        Ok(ReloadReport { changed, needs_restart, tokens, .. }) => {
+        Ok(ReloadReport { changed, needs_restart, tokens, denied, .. }) => {
             tracing::info!(changed = changed.join(", "), "the settings were read again");
             for change in tokens {
                 tracing::info!("{change}");
+            }
+            for name in denied {
+                tracing::warn!(%name, "a stored version is now denied; stat names its clients");
             }
             if !needs_restart.is_empty() {
                 let settings = needs_restart.join(", ");

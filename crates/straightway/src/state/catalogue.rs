@@ -43,6 +43,8 @@ pub(crate) struct CatalogueRow {
     pub(crate) incomplete: usize,
     pub(crate) lost: usize,
     short_of_replicas: usize,
+    withdrawn: usize,
+    denied: usize,
     /// The stored bytes of all versions. A file that versions share counts once.
     pub(crate) stored_bytes: u64,
     pub(crate) last_pulled_ms: Option<u64>,
@@ -103,7 +105,8 @@ fn rows_of(
     let mut rows: Vec<CatalogueRow> = Vec::new();
     let mut current_name: Option<ArtifactName> = None;
     let mut counted_keys = HashSet::new();
-    inventory.for_each_artifact(&ArtifactName::all(kind), |artifact| {
+    inventory.for_each_artifact(&ArtifactName::all(kind), |mut artifact| {
+        inventory.find_withdrawals(&mut artifact);
         let repository = &artifact.name.repository;
         // Compare the lengths too, because `selects` alone would treat `alpine` and `library/alpine` as the same repository.
         let is_same_repository = current_name.as_ref().is_some_and(|name| {
@@ -145,6 +148,8 @@ impl CatalogueRow {
         self.incomplete += usize::from(!artifact.is_complete());
         self.lost += usize::from(artifact.has_lost_lists || artifact.lost_file_count() > 0);
         self.short_of_replicas += usize::from(kept_versions.shortage(artifact).is_some());
+        self.withdrawn += usize::from(artifact.is_withdrawn());
+        self.denied += usize::from(artifact.denial().is_some());
         self.last_pulled_ms = self.last_pulled_ms.max(artifact.pulls.last_ms);
         for (key, bytes) in artifact.objects() {
             if bytes > 0 && counted_keys.insert(key.to_owned()) {

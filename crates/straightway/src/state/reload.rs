@@ -28,6 +28,9 @@ pub(crate) struct ReloadReport {
     /// The files whose changed content was applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) files: Vec<String>,
+    /// The stored versions that the new rules deny, and the old ones did not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) denied: Vec<String>,
     /// Warnings about the new settings, with the same text as in the log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,

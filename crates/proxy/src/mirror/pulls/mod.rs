@@ -3,17 +3,21 @@
 //! | file | job |
 //! |---|---|
 //! | this one | which responses are pulls, and the counts of one version |
+//! | `clients.rs` | the clients of one version |
 //! | `table.rs` | the bounded table of a node, and its files |
 //! | `coverage.rs` | the times for which that table has every pull |
+mod clients;
 mod coverage;
 mod table;
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use clients::PullClient;
 pub use coverage::PullCoverage;
 use http::header::{CACHE_CONTROL, RANGE};
 use http::{Method, Response, StatusCode};
@@ -24,8 +28,8 @@ pub use table::PullTable;
 use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::ProxyRequest;
 
-/// Maximum number of clients that are remembered for a version.
-const MAX_CLIENTS: usize = 10;
+/// How many clients of each version a list of many versions has.
+pub const LATEST_CLIENTS: usize = 10;
 /// Maximum combined length of a repository name and version, in bytes. Pulls with longer names are not counted.
 const MAX_NAME_BYTES: usize = 512;
 
@@ -44,19 +48,11 @@ pub struct PullStats {
     pub last_token: Option<String>,
     /// The latest clients, the newest first.
     pub clients: Vec<PullClient>,
+    /// If clients were dropped for lack of room, the time of their latest pull.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped_until_ms: Option<u64>,
     /// For a model, the path hash of the first downloaded file. Only that file increments `count`, because one pull fetches many files.
     marker: Option<u64>,
-}
-
-/// A client that has pulled a version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PullClient {
-    /// The client's IP address.
-    pub address: Option<IpAddr>,
-    /// The name of the access token with which the client authenticated to this node.
-    pub token: Option<String>,
-    /// The time of the client's last request, in milliseconds since 1970.
-    pub last_ms: u64,
 }
 
 /// Identifies an artifact version as `(mirror kind, repository, version)`.
@@ -76,6 +72,7 @@ impl PullStats {
     /// Merges `other` into these statistics. Used to combine the counts from several members or repository names.
     pub fn add(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
+        let dropped_until_ms = self.dropped_until_ms.max(other.dropped_until_ms);
         let mut clients = std::mem::take(&mut self.clients);
         clients.extend_from_slice(&other.clients);
         clients.extend(other.last_client());
@@ -84,13 +81,9 @@ impl PullStats {
             self.clone_from(other);
         }
         self.count = count;
-        self.clients.clear();
-        for client in clients {
-            if self.client_index(client.address, client.token.as_deref()).is_none() {
-                self.clients.push(client);
-            }
-        }
-        self.clients.truncate(MAX_CLIENTS);
+        self.dropped_until_ms = dropped_until_ms;
+        let mut seen = HashSet::new();
+        self.clients = clients.iter().filter(|it| seen.insert(it.identity())).cloned().collect();
     }
 
     /// Builds the latest client from `last_address`, `last_token` and `last_ms`. Needed for statistics from earlier releases, which have no
@@ -100,15 +93,8 @@ impl PullStats {
         Some(PullClient { address: self.last_address, token, last_ms: self.last_ms? })
     }
 
-    fn client_index(&self, address: Option<IpAddr>, token: Option<&str>) -> Option<usize> {
-        self.clients
-            .iter()
-            .position(|client| client.address == address && client.token.as_deref() == token)
-    }
-
-    /// Counts a pull, and moves its client to the front of `clients`. Returns whether that list has grown. Does not allocate if the client
-    /// is already listed.
-    fn record(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
+    /// Counts a pull. The table holds its client in a list of its own.
+    fn record(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) {
         // One pull of a model fetches many files, so count only the downloads of one file: the first that was ever fetched.
         if pull.begins_download
             && pull
@@ -117,24 +103,9 @@ impl PullStats {
         {
             self.count += 1;
         }
-        let token = pull.token_name.as_deref();
         self.last_ms = Some(time_ms);
         self.last_address = address;
-        set_token(&mut self.last_token, token);
-        let existing_index = self.client_index(address, token);
-        let adds_client = existing_index.is_none() && self.clients.len() < MAX_CLIENTS;
-        if adds_client {
-            self.clients.push(PullClient::default());
-        }
-        let index = existing_index.unwrap_or(self.clients.len() - 1);
-        self.clients[..=index].rotate_right(1);
-        let client = &mut self.clients[0];
-        client.last_ms = time_ms;
-        if existing_index.is_none() {
-            client.address = address;
-            set_token(&mut client.token, token);
-        }
-        adds_client
+        set_token(&mut self.last_token, pull.token_name.as_deref());
     }
 }
 

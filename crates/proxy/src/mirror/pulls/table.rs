@@ -1,8 +1,8 @@
 //! [`PullTable`]: this node's pull statistics, and the file that persists them.
 //!
 //! The file has one JSON line with all counts, and one with the periods that they cover. Between full rewrites, a line is appended for a
-//! version's first pull and whenever its client list grows. While the file is short, a version's first pull in each second is appended too.
-//! So a crash may lose counts, but not the fact that a version is in use.
+//! version's first pull and for each new client. While the file is short, a version's first pull in each second is appended too. Such a
+//! line has only the clients since the last one. So a crash may lose counts, but not the fact that a version is in use, or by whom.
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -17,12 +17,15 @@ use straightway_mirrors::ArtifactName;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Pull, PullCoverage, PullStats, VersionKey};
+use super::clients::ClientList;
+use super::{LATEST_CLIENTS, Pull, PullCoverage, PullStats, VersionKey};
 use crate::clock::now_ms;
 use crate::store::replace::replace_file;
 
 /// Maximum number of versions whose pulls are remembered.
 const MAX_VERSIONS: usize = 32 * 1024;
+/// Maximum number of clients of all versions together. One takes 56 bytes and the name of its token.
+const MAX_ALL_CLIENTS: usize = 400_000;
 /// Limits the growth of the statistics file. After this many appended entries, repeated pulls (downloads) of a version by the same clients
 /// are no longer appended. They are saved when the whole file is next rewritten.
 const MAX_APPENDED: usize = 1024;
@@ -45,6 +48,8 @@ struct TableState {
     pending_appends: Vec<Arc<VersionKey>>,
     /// The number of entries appended to the statistics file since it was last rewritten in full.
     appended_entries: usize,
+    /// At least the number of clients of all versions.
+    client_count: usize,
     coverage: PullCoverage,
     covered_until: Instant,
     /// When the statistics file was last rewritten. `None` if this process has not written it yet, or if the last rewrite failed.
@@ -54,7 +59,11 @@ struct TableState {
 
 #[derive(Debug, Default)]
 struct CountedVersion {
+    /// Without its clients.
     pulls: PullStats,
+    clients: ClientList,
+    /// The time of the latest pull that the file has.
+    written_ms: u64,
     save_state: PullSaveState,
 }
 
@@ -75,6 +84,7 @@ impl Default for PullTable {
             versions: HashMap::default(),
             pending_appends: Vec::new(),
             appended_entries: 0,
+            client_count: 0,
             coverage,
             covered_until: Instant::now(),
             saved_at: None,
@@ -91,12 +101,13 @@ impl PullTable {
         let state = &mut *guard;
         state.is_dirty = true;
         let may_append_repeats = state.appended_entries < MAX_APPENDED;
-        let needs_append = match state.versions.get_mut(&pull.version) {
+        let (needs_append, is_new_client) = match state.versions.get_mut(&pull.version) {
             Some(version) => version.record(pull, address, time_ms, may_append_repeats),
             None => {
                 state.entry(pull.version.clone()).record(pull, address, time_ms, may_append_repeats)
             }
         };
+        state.count_clients(is_new_client.into());
         if needs_append && let Some((key, _)) = state.versions.get_key_value(&pull.version) {
             state.pending_appends.push(Arc::clone(key));
             drop(guard);
@@ -105,13 +116,18 @@ impl PullTable {
     }
 
     /// Returns `(repository, version, pulls)` for each pulled version of the repositories that match `name`.
-    pub(crate) fn counts_for(&self, name: &ArtifactName) -> Vec<(String, String, PullStats)> {
+    pub(crate) fn counts_for(
+        &self,
+        name: &ArtifactName,
+        has_all_clients: bool,
+    ) -> Vec<(String, String, PullStats)> {
+        let max_clients = if has_all_clients { usize::MAX } else { LATEST_CLIENTS };
         let mut selected = Vec::new();
         let state = self.state.lock();
         for (key, entry) in &state.versions {
             let (kind, repository, version) = &**key;
             if **kind == *name.kind.about().name && name.selects(repository) {
-                selected.push((repository.clone(), version.clone(), entry.pulls.clone()));
+                selected.push((repository.clone(), version.clone(), entry.stats(0, max_clients)));
             }
         }
         selected
@@ -159,7 +175,15 @@ impl PullTable {
             if pulls.clients.is_empty() {
                 pulls.clients = pulls.last_client().into_iter().collect();
             }
-            state.entry(key).pulls = pulls;
+            let version = state.entry(key);
+            let clients = std::mem::take(&mut pulls.clients);
+            for client in &clients {
+                version.clients.note(client.address, client.token.as_deref(), client.last_ms);
+            }
+            version.clients.dropped_until_ms =
+                version.clients.dropped_until_ms.max(pulls.dropped_until_ms);
+            version.pulls = pulls;
+            state.count_clients(clients.len());
         }
         Ok(())
     }
@@ -178,7 +202,7 @@ impl PullTable {
         let mut counts = SavedCounts::with_capacity(state.versions.len());
         for (key, version) in &mut state.versions {
             version.save_state = PullSaveState::NoPull;
-            counts.push((VersionKey::clone(key), version.pulls.clone()));
+            counts.push((VersionKey::clone(key), version.stats_to_write(0)));
         }
         state.pending_appends.clear();
         state.appended_entries = 0;
@@ -226,6 +250,20 @@ impl TableState {
         self.coverage.forget_until(cutoff_ms);
     }
 
+    /// Counts `added` clients. If there are too many, drops the eighth that has pulled least recently.
+    fn count_clients(&mut self, added: usize) {
+        self.client_count += added;
+        if self.client_count <= MAX_ALL_CLIENTS {
+            return;
+        }
+        let mut times: Vec<_> = self.versions.values().flat_map(|it| it.clients.times()).collect();
+        if let Some(last_dropped) = times.len().checked_sub(MAX_ALL_CLIENTS / 8 * 7 + 1) {
+            let cutoff_ms = *times.select_nth_unstable(last_dropped).1;
+            self.versions.values_mut().for_each(|version| version.clients.drop_until(cutoff_ms));
+        }
+        self.client_count = self.versions.values().map(|it| it.clients.times().len()).sum();
+    }
+
     fn advance_coverage(&mut self) -> &PullCoverage {
         let previous_end = std::mem::replace(&mut self.covered_until, Instant::now());
         let elapsed = self.covered_until.saturating_duration_since(previous_end);
@@ -240,7 +278,8 @@ impl TableState {
         for key in self.pending_appends.drain(..) {
             if let Some(version) = self.versions.get_mut(&key) {
                 version.save_state = PullSaveState::Appended;
-                pending_counts.push((VersionKey::clone(&key), version.pulls.clone()));
+                let stats = version.stats_to_write(version.written_ms);
+                pending_counts.push((VersionKey::clone(&key), stats));
             }
         }
         self.appended_entries += pending_counts.len();
@@ -249,28 +288,43 @@ impl TableState {
 }
 
 impl CountedVersion {
-    /// Counts a pull (download) of this version. Returns `true` if the caller must queue the new count for appending to the statistics
-    /// file. Pass `false` for `may_append_repeats` if the file has grown too long. Repeated pulls by the same clients are then no longer
-    /// appended.
+    /// The statistics, with up to `max_clients` of those that have pulled at or after `since_ms`.
+    fn stats(&self, since_ms: u64, max_clients: usize) -> PullStats {
+        PullStats {
+            clients: self.clients.latest(since_ms, max_clients),
+            dropped_until_ms: self.clients.dropped_until_ms,
+            ..self.pulls.clone()
+        }
+    }
+
+    fn stats_to_write(&mut self, since_ms: u64) -> PullStats {
+        self.written_ms = self.pulls.last_ms.unwrap_or_default();
+        self.stats(since_ms, usize::MAX)
+    }
+
+    /// Counts a pull (download) of this version. Returns whether the caller must queue the new count for appending to the statistics file,
+    /// and whether the client is new. Pass `false` for `may_append_repeats` if the file has grown too long. Repeated pulls by the same
+    /// clients are then no longer appended.
     fn record(
         &mut self,
         pull: &Pull,
         address: Option<IpAddr>,
         time_ms: u64,
         may_append_repeats: bool,
-    ) -> bool {
+    ) -> (bool, bool) {
         let is_new_second =
             self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
-        let has_more_clients = self.pulls.record(pull, address, time_ms);
+        self.pulls.record(pull, address, time_ms);
+        let is_new_client = self.clients.note(address, pull.token_name.as_deref(), time_ms);
         let needs_append = match self.save_state {
             PullSaveState::NoPull => true,
             PullSaveState::Waiting => false,
-            PullSaveState::Appended => has_more_clients || is_new_second && may_append_repeats,
+            PullSaveState::Appended => is_new_client || is_new_second && may_append_repeats,
         };
         if needs_append {
             self.save_state = PullSaveState::Waiting;
         }
-        needs_append
+        (needs_append, is_new_client)
     }
 }
 
@@ -286,7 +340,7 @@ mod tests {
     fn versions_in(path: &Path) -> Vec<String> {
         let table = PullTable::default();
         table.load(path).unwrap();
-        let pulls = table.counts_for(&"npm:demo".parse().unwrap());
+        let pulls = table.counts_for(&"npm:demo".parse().unwrap(), true);
         let mut versions: Vec<_> = pulls.into_iter().map(|(_, version, _)| version).collect();
         versions.sort();
         versions
@@ -312,7 +366,7 @@ mod tests {
         let mut version = CountedVersion::default();
         let pulls = [(1000, false), (1999, true), (2000, true), (3000, false)];
         let are_news = pulls.map(|(time_ms, has_room)| {
-            let is_news = version.record(&pull("1"), None, time_ms, has_room);
+            let (is_news, _) = version.record(&pull("1"), None, time_ms, has_room);
             version.save_state = PullSaveState::Appended;
             is_news
         });
@@ -337,15 +391,30 @@ mod tests {
     #[test]
     fn the_latest_clients_of_all_members_are_listed_once() {
         let address = |number: u8| Some(IpAddr::from([10, 0, 0, number]));
-        let mut members = [PullStats::default(), PullStats::default()];
+        let mut members = [CountedVersion::default(), CountedVersion::default()];
         for (time, number) in (0..30).chain([29, 4]).enumerate() {
-            members[time % 2].record(&pull("1"), address(number), time as u64);
+            members[time % 2].record(&pull("1"), address(number), time as u64, true);
         }
-        let [mut all, other] = members;
-        assert_eq!(other.clients.len(), 10);
+        let [mut all, other] = members.map(|member| member.stats(0, usize::MAX));
         all.add(&other);
         let listed: Vec<_> = all.clients.iter().map(|client| client.address).collect();
-        assert_eq!(listed, [4, 29, 28, 27, 26, 25, 24, 23, 22, 21].map(address));
+        let others = (0..30).rev().filter(|number| *number != 4);
+        assert_eq!(listed, [4].into_iter().chain(others).map(address).collect::<Vec<_>>());
         assert_eq!(all.count, 32);
+    }
+
+    #[test]
+    fn a_full_table_drops_its_oldest_clients_and_says_so() {
+        let table = PullTable::default();
+        let mut state = table.state.lock();
+        for number in 0..=u32::try_from(MAX_ALL_CLIENTS).unwrap() {
+            let pull = pull(&(number / 1000).to_string());
+            let address = Some(IpAddr::from(number.to_be_bytes()));
+            state.entry(pull.version.clone()).record(&pull, address, number.into(), true);
+            state.count_clients(1);
+        }
+        assert_eq!(state.client_count, MAX_ALL_CLIENTS / 8 * 7);
+        let dropped = |version| state.versions[&pull(version).version].clients.dropped_until_ms;
+        assert_eq!(["0", "50", "51"].map(dropped), [Some(999), Some(50_000), None]);
     }
 }

@@ -9,6 +9,8 @@
 //!
 //! A [`PagePlan`] names the inputs of a page. It is cheap, and is made again whenever the cache changes. The page itself is made again only
 //! if its plan has changed.
+mod withdrawals;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;

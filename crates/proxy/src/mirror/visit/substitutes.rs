@@ -135,6 +135,12 @@ impl MirrorHandler<'_> {
                 }
             }
         };
+        if self.may_differ_from_service()
+            && let Ok(response) = &result
+            && self.note_withdrawals(&response.head, response.result.reason).boxed().await
+        {
+            result = self.resolve_and_send().boxed().await;
+        }
         for shortfall in self.substitute_reasons(&result) {
             if let Some(mut response) = self.find_substitute(&shortfall).await {
                 if let (SubstituteReason::PackagePage(_), Ok(page)) = (&shortfall, &result) {

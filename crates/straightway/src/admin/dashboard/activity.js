@@ -5,6 +5,7 @@ import { ago, count, date, duration, number, shortened } from "./format.js";
 import { partsOf } from "./names.js";
 
 const MOST_NAMED = 3;
+const MOST_CLIENTS = 10;
 const OWNERS = { exact: "For this exact version", name: "For", lock: "For the lock file", bundle: "For the import", unknown: "Set by an earlier release" };
 
 const code = (text) => element("code", "", shortened(text, ""));
@@ -20,7 +21,8 @@ export function showHolds(holds) {
 
 export function showPulls({ pulls, last_pulled_ms: last, recent_clients: clients = [] }, showsClients) {
   say($("artifact-pulls-sum"), pulls ? `${number(pulls)} in all` : "");
-  const items = clients.map(({ token, address, last_ms: time }) => item([who(token, address) ?? "An unknown client"], ago(time)));
+  const items = clients.slice(0, MOST_CLIENTS).map(({ token, address, last_ms: time }) => item([who(token, address) ?? "An unknown client"], ago(time)));
+  if (clients.length > items.length) items.push(plain(code("straightway stat"), ` names ${number(clients.length)} clients.`));
   if (!items.length) items.push(plain(last ? `The last one was ${ago(last)}.` : "No client has pulled this version."));
   if (last && !showsClients) items.push(plain(tokenHint("an admin token", "to see who pulled it")));
   update($("artifact-pulls"), items);

@@ -76,7 +76,7 @@ function showVersions(versions, chosen) {
     const name = artifact.revision ? link(versionOf(artifact), "artifacts", { name: nameOf(artifact), route: hasRoutes && artifact.route }) : versionOf(artifact);
     name.ariaCurrent = isChosen(artifact) ? "true" : null;
     return row(table, [
-      [name, ...(hasRoutes ? [element("span", "note", ` at ${artifact.route}`)] : [])],
+      [name, ...(hasRoutes ? [element("span", "note", ` at ${artifact.route}`)] : []), ...warningsOf(artifact)],
       completeness(artifact),
       artifact.kept ? keepOf(artifact) : "",
       size(artifact),
@@ -126,6 +126,8 @@ function facts(artifact) {
   return [
     ["Size", `${size(artifact)} in ${count(artifact.files.length - (artifact.omitted_files ?? 0), "file")}`],
     ["Stored", completeness(artifact)],
+    ["Withdrawn", artifact.withdrawn && "its service no longer lists it"],
+    ["Denied", artifact.denied],
     ["Eviction", artifact.kept ? keepOf(artifact) : "not kept"],
     ["Missing replicas", artifact.shortage && (artifact.shortage.lacks_room ? "the voters have no room for more" : "a voter is away or is still copying")],
     ["Arrived", artifact.arrived_ms && date(artifact.arrived_ms)],
@@ -133,6 +135,8 @@ function facts(artifact) {
     ["Full name", element("code", "whole", artifact.versioned_name)],
   ];
 }
+
+const warningsOf = ({ withdrawn, denied }) => [...(withdrawn ? [" ", badge("withdrawn", "degraded")] : []), ...(denied ? [" ", badge("denied", "failing")] : [])];
 
 const terms = (pairs) => pairs.filter(([, value]) => value).map(([term, value]) => element("div", "", element("dt", "", term), element("dd", "", value)));
 

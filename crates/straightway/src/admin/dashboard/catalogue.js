@@ -29,7 +29,7 @@ function showKinds(kinds, chosen) {
 function cells(summary) {
   const more = summary.labels.length ? summary.versions - summary.labels.length : 0;
   const labels = summary.labels.map((label) => element("code", "tag", shortened(label, "")));
-  const states = [[summary.lost, "lost", "failing"], [summary.incomplete - summary.lost, "incomplete", "degraded"], [summary.short_of_replicas, "short of replicas", "degraded"], [summary.kept, "kept", "ok"]];
+  const states = [[summary.denied, "denied", "failing"], [summary.withdrawn, "withdrawn", "degraded"], [summary.lost, "lost", "failing"], [summary.incomplete - summary.lost, "incomplete", "degraded"], [summary.short_of_replicas, "short of replicas", "degraded"], [summary.kept, "kept", "ok"]];
   const badges = states.filter(([many]) => many > 0).map(([many, text, state]) => badge(summary.versions > 1 ? `${number(many)} ${text}` : text, state));
   return [
     link(title(summary.name), "artifacts", { name: summary.name }),

@@ -174,13 +174,16 @@ fn a_kept_version_stays_on_its_page_when_the_service_drops_it() {
         let before = site.serves(&kept);
         services.unlist(&kept);
         services.unlist(&unkept);
+        let withdrawn = site.serves(&kept);
+        assert_eq!(withdrawn.files, before.files);
         for when in ["with the service", "in an outage"] {
             assert_eq!(site.client().versions(&kept).unwrap(), ["1.0.0", "1.0.2"], "{when}");
-            assert_eq!(site.serves(&kept), before, "{when}");
+            assert_eq!(site.serves(&kept), withdrawn, "{when}");
             services.fail(503);
         }
         let second = second_site(&services, &site.export(&[&kept.versioned()]), &[]);
-        assert_eq!(second.serves(&kept), before);
+        assert_eq!(second.serves(&kept), withdrawn);
+        assert!(second.run(&["stat", &kept.versioned()]).contains("withdrawn"), "{source:?}");
     }
 }
 

@@ -1,0 +1,68 @@
+//! Finds the stored files without a record that their service has withdrawn, by comparing them with later pages of their package.
+//!
+//! A file with a record needs no search, because the mirror notes its withdrawal there.
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use straightway_mirrors::record::{ListingReader, PageListing, RecordKind};
+
+use super::artifact::{Artifact, PageHead};
+use super::service::Inventory;
+
+/// The warning in the log for a withdrawn version.
+pub(crate) const WITHDRAWN_WARNING: &str = "the service has withdrawn a stored version, and clients that pin it still get it; to stop that, deny it or remove it with rm";
+
+impl Inventory<'_> {
+    /// Notes which files of a version without a record are withdrawn. A scan does not do so by itself, because that reads pages.
+    pub fn find_withdrawals(&self, artifact: &mut Artifact) {
+        let pages = artifact.later_pages.take().filter(|_| artifact.records.is_empty());
+        let (Some(pages), Some(version)) = (pages, artifact.revision.clone()) else { return };
+        let Some((latest, older_pages)) = pages.split_first() else { return };
+        let listing = self.listing_of(artifact, latest);
+        let mut omitted: Vec<_> = artifact.files.iter().map(|file| file.name.clone()).collect();
+        omitted.retain(|name| {
+            !name.ends_with(".metadata") && listing.omits(&version, name) == Some(true)
+        });
+        if omitted.is_empty() {
+            return;
+        }
+        let older_listings: Vec<_> =
+            older_pages.iter().map(|page| self.listing_of(artifact, page)).collect();
+        let links = older_listings.iter().chain([&listing]).map(|it| it.first_link.as_deref());
+        let public_keys: HashSet<_> = links
+            .flat_map(|link| self.holdings.anonymous_keys(artifact, &latest.path, link))
+            .collect();
+        for (page, listing) in older_pages.iter().zip(&older_listings) {
+            // Another login may see more, and another index may have other files.
+            if !public_keys.contains(&latest.key) || !public_keys.contains(&page.key) {
+                omitted.retain(|name| listing.omits(&version, name) != Some(false));
+            }
+        }
+        let name = artifact.versioned_name().to_string();
+        if !omitted.is_empty() && self.memory.logged_names.get(&name).is_none() {
+            tracing::warn!(%name, "{WITHDRAWN_WARNING}");
+            self.memory.logged_names.insert(name, ());
+        }
+        artifact.withdrawn_files.extend(omitted);
+    }
+
+    /// The listing tells nothing if the page is too long or unreadable, or if the scan has no time left to read it.
+    fn listing_of(&self, artifact: &Artifact, page: &PageHead) -> Arc<PageListing> {
+        if page.is_gone {
+            return Arc::new(PageListing::gone());
+        }
+        let version = page.etag.clone().unwrap_or_else(|| page.stored_ms.to_string());
+        let id = (page.key.clone(), version);
+        if let Some(listing) = self.memory.listings.get(&id) {
+            return listing;
+        }
+        let kind = RecordKind::of(artifact.name.kind.about().name);
+        let Some(kind) = kind.filter(|_| self.has_time_for_pages()) else { return Arc::default() };
+        let Ok(text) = self.document(&page.key) else { return Arc::default() };
+        let mut reader = ListingReader::new(kind, &artifact.name.repository);
+        reader.push(text.unwrap_or_default().as_bytes());
+        let listing = Arc::new(reader.finish());
+        self.memory.listings.insert(id, listing.clone());
+        listing
+    }
+}

@@ -1,0 +1,160 @@
+//! [`PageListing`]: the one decision whether a package's page shows that a file is withdrawn.
+//!
+//! A page cannot tell whether the service ever had the file, or shows it to other logins. The caller has to know that.
+use std::collections::HashSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use serde_json::Value;
+
+use super::{PageEntry, PageExcerpt, RecordKind};
+use crate::preset::{UpstreamLocation, file_name, percent_decode};
+use crate::presets::find_preset;
+
+/// The reason with which a page deprecates or yanks a withdrawn file. It needs no escapes, so other nodes find it in any form of the page.
+pub(super) const WITHDRAWN: &str =
+    "the registry has withdrawn this release, and the mirror serves only its own copy";
+
+/// The versions and files on a package's page, as hashes of their names.
+#[derive(Debug, Default)]
+pub struct PageListing {
+    /// False for a gateway's page, a malformed one, and npm's document of one version.
+    is_package_page: bool,
+    listed: HashSet<u64>,
+    /// The versions that the rules of another mirror have taken off the page.
+    restricted: HashSet<u64>,
+    /// The versions with a date, which npm keeps after it has withdrawn them.
+    dated: HashSet<u64>,
+    /// Whether the service has answered that it does not know the package.
+    pub is_gone: bool,
+    /// The first link on the page.
+    pub first_link: Option<String>,
+}
+
+/// Makes a [`PageListing`] from the chunks of a page.
+#[derive(Debug)]
+pub struct ListingReader {
+    kind: RecordKind,
+    package: String,
+    excerpt: PageExcerpt,
+    listing: PageListing,
+}
+
+impl PageListing {
+    /// The listing of a package that the service no longer knows.
+    pub fn gone() -> Self {
+        Self { is_package_page: true, is_gone: true, ..Self::default() }
+    }
+
+    /// Whether the service no longer offers the file `name` of `version`. Returns `None` if the page does not tell.
+    pub fn omits(&self, version: &str, name: &str) -> Option<bool> {
+        let is_listed = self.listed.contains(&hash(version)) || self.listed.contains(&hash(name));
+        (self.is_package_page && !self.restricted.contains(&hash(version))).then_some(!is_listed)
+    }
+
+    /// Whether the page shows that the service has published `version` at some time.
+    pub fn dates(&self, version: &str) -> bool {
+        self.dated.contains(&hash(version))
+    }
+
+    /// An estimate of the memory that the listing takes.
+    pub fn memory_bytes(&self) -> usize {
+        let hashes = self.listed.capacity() + self.restricted.capacity() + self.dated.capacity();
+        size_of::<Self>() + 10 * hashes + self.first_link.as_ref().map_or(0, String::len)
+    }
+
+    fn add(&mut self, kind: RecordKind, package: &str, entry: &PageEntry<'_>) {
+        self.first_link.get_or_insert_with(|| entry.link.clone());
+        if kind == RecordKind::PyPi && !self.is_package_page {
+            let location = UpstreamLocation::from_path(&entry.name, None);
+            let subject = find_preset("pypi").and_then(|preset| preset.subject(&location));
+            self.is_package_page = subject.is_some_and(|subject| subject.repository == package);
+        }
+        if is_marked_withdrawn(entry) {
+            return;
+        }
+        self.listed.insert(hash(&entry.name));
+        // The name of a tarball may spell its version in another way.
+        if kind == RecordKind::Npm {
+            let path = entry.link.split('?').next().unwrap_or_default();
+            self.listed.insert(hash(&percent_decode(file_name(path))));
+        }
+    }
+}
+
+impl ListingReader {
+    /// Begins to read a page of `package`, in any of its forms.
+    pub fn new(kind: RecordKind, package: &str) -> Self {
+        let excerpt = PageExcerpt::new(kind);
+        Self { kind, package: package.to_owned(), excerpt, listing: PageListing::default() }
+    }
+
+    /// Reads the next bytes.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.excerpt.push(bytes, |entry| {
+            self.listing.add(self.kind, &self.package, &entry);
+            false
+        });
+    }
+
+    /// Ends the page.
+    pub fn finish(self) -> PageListing {
+        let Self { kind, excerpt, mut listing, .. } = self;
+        let Some(text) = excerpt.finish() else { return PageListing::default() };
+        let rest: Value = serde_json::from_slice(&text).unwrap_or_default();
+        if kind == RecordKind::Npm {
+            let names_in = |value: &Value| -> HashSet<u64> {
+                value.as_object().into_iter().flatten().map(|(name, _)| hash(name)).collect()
+            };
+            listing.is_package_page =
+                rest["versions"].is_object() || rest["time"]["unpublished"].is_object();
+            listing.listed.extend(names_in(&rest["versions"]));
+            listing.restricted = names_in(&rest["policyRestrictions"]["versions"]);
+            listing.dated = names_in(&rest["time"]);
+        } else {
+            listing.is_package_page |= rest["files"].is_array()
+                || String::from_utf8_lossy(&text).contains("pypi:repository-version");
+        }
+        listing
+    }
+}
+
+/// Whether a node lists `entry` only for clients that have pinned it.
+pub(super) fn is_marked_withdrawn(entry: &PageEntry<'_>) -> bool {
+    str::from_utf8(entry.text).is_ok_and(|text| text.contains(WITHDRAWN))
+}
+
+fn hash(name: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use RecordKind::{Npm, PyPi};
+
+    #[test]
+    fn only_the_page_of_the_package_can_omit_a_file() {
+        let marked = format!(r#"<a href="/a-1.zip" data-yanked="{WITHDRAWN}">a</a>"#);
+        for (kind, page, expected) in [
+            (Npm, r#"{"versions": {"1": {"dist": {"tarball": "/x"}}}}"#, Some(false)),
+            (Npm, r#"{"versions": {"v1": {"dist": {"tarball": "/a-1.zip?b"}}}}"#, Some(false)),
+            (Npm, r#"{"versions": {"1": {}}}"#, Some(false)),
+            (Npm, r#"{"versions": {"2": {"dist": {"tarball": "/x"}}}}"#, Some(true)),
+            (Npm, r#"{"time": {"unpublished": {}}}"#, Some(true)),
+            (Npm, r#"{"versions": {}, "policyRestrictions": {"versions": {"1": {}}}}"#, None),
+            (Npm, r#"{"versions": {"2": {}"#, None),
+            (Npm, r#"{"error": "sign in"}"#, None),
+            (Npm, "<html>", None),
+            (PyPi, r#"<a href="/a-1.zip" data-yanked="">a</a>"#, Some(false)),
+            (PyPi, r#"<a href="/a-2.zip">a</a>"#, Some(true)),
+            (PyPi, marked.as_str(), Some(true)),
+            (PyPi, r#"{"files": []}"#, Some(true)),
+            (PyPi, r#"<a href="/sign-in">a</a><a href="/vpn-2.zip">b</a>"#, None),
+            (PyPi, "", None),
+        ] {
+            let mut reader = ListingReader::new(kind, "a");
+            page.as_bytes().chunks(3).for_each(|chunk| reader.push(chunk));
+            assert_eq!(reader.finish().omits("1", "a-1.zip"), expected, "{page}");
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Notices that the service has withdrawn a recorded file or lists it again, and has the ledger note that.
+//!
+//! Pages, `ls` and bundles then go by the record, so they agree in each form, on each member, and without the service. A stored page may
+//! be older than the record, so it only raises a doubt, which the service has to confirm.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use http::header::{CONTENT_LENGTH, DATE, ETAG};
+use http::{Response, StatusCode};
+use straightway_mirrors::StorageForm;
+use straightway_mirrors::record::{ListingReader, PageListing, RecordReason, StoredRecord};
+use tokio::time::timeout;
+
+use crate::logged::LoggedResult as _;
+use crate::mirror::made_pages::{PageSource, SourceVersion};
+use crate::mirror::recorded::RecordReader;
+use crate::mirror::steps::StepSource;
+use crate::mirror::visit::MirrorHandler;
+use crate::reason::Reason;
+use crate::records::WithdrawalChange;
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
+
+/// How long a client that could have a stored page waits for the service to confirm a doubt.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The files for which a page contradicts their records.
+#[derive(Default, Hash)]
+struct Doubts {
+    /// Those that this client's page can settle.
+    own: Vec<WithdrawalChange>,
+    /// Whether the page for clients without a login has to settle some, because a login may see less.
+    needs_public_page: bool,
+}
+
+impl MirrorHandler<'_> {
+    /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was fetched again.
+    pub(in crate::mirror::visit) async fn note_withdrawals(
+        &self,
+        head: &Response<()>,
+        reason: Option<Reason>,
+    ) -> bool {
+        if self.client_request.is_offline()
+            || !matches!(self.source, StepSource::Cache)
+            || !matches!(self.mirror_request.form(), StorageForm::Document(_))
+        {
+            return false;
+        }
+        let place = &self.mirror_request.located.place;
+        let Some(records) = RecordReader::load(self.reader(), place).await else { return false };
+        if records.name.version.is_some() || self.described_by_page(&records).is_empty() {
+            return false;
+        }
+        let headers = head.headers();
+        let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
+        let results = &self.mirrors.recent_results;
+        let listing = if self.is_gone(head, reason) {
+            Some(Arc::new(PageListing::gone()))
+        } else if is_current_page(head, reason) {
+            let read = async {
+                let planned = headers.get(ETAG).cloned().map(SourceVersion::Current);
+                let page = self.current_page(planned.as_ref()).await?;
+                let listing = read_listing(&records, page).await?;
+                let bytes = listing.memory_bytes();
+                Some((listing, bytes))
+            };
+            // `Date` cannot show a change within the same second, and a new page may not be stored yet.
+            if reason.is_some() && !headers.contains_key(ETAG) {
+                results.listings.remove(self.page_key());
+                read.boxed().await.map(|(listing, _)| Arc::new(listing))
+            } else {
+                results.listings.find_or_make(self.page_key(), version, read.boxed()).await
+            }
+        } else {
+            None
+        };
+        let Some(listing) = listing else { return false };
+        let doubts = self.doubts(&records, &listing).await;
+        if doubts.own.is_empty() && !doubts.needs_public_page {
+            return false;
+        }
+        let mut is_fetched = false;
+        let settle = async {
+            if doubts.needs_public_page {
+                let mirror_request = MirrorRequest {
+                    credentials: None,
+                    index_entry: Arc::default(),
+                    ..self.mirror_request.clone()
+                };
+                let visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
+                visit.settle_doubts(&records).await;
+            }
+            self.settle_doubts(&records).await;
+            is_fetched = true;
+            Some(((), 0))
+        };
+        // A doubt may stay, so each is raised only once for each answer of the service.
+        let occasion = (version, headers.get(DATE), &doubts);
+        results.settled_doubts.find_or_make(self.page_key(), occasion, settle.boxed()).await;
+        is_fetched
+    }
+
+    /// Asks the service for the page, and has the ledger follow its answer.
+    async fn settle_doubts(&self, records: &RecordReader<'_>) {
+        let path = self.node_path();
+        let fetch = timeout(CONFIRM_TIMEOUT, self.reader().fetch(&path, MirrorStep::Whole));
+        let Ok(result) = fetch.await else { return };
+        let Some(response) = result.ok_or_log("a withdrawal cannot be confirmed") else { return };
+        let reason = response.result.reason;
+        let listing = if self.is_gone(&response.head, reason) {
+            Some(PageListing::gone())
+        } else if is_current_page(&response.head, reason)
+            && let Some(page) = PageSource::current(response)
+        {
+            read_listing(records, page).await
+        } else {
+            None
+        };
+        let Some(listing) = listing else { return };
+        let mut changes = self.doubts(records, &listing).await.own;
+        // A service may also answer 404 to a login that it has revoked.
+        if listing.is_gone && self.mirror_request.credentials.is_some() {
+            changes.clear();
+        }
+        if !changes.is_empty() {
+            let route = self.client_request.route.clone();
+            records.source.clone().note_withdrawals(route, changes).await;
+        }
+    }
+
+    async fn doubts(&self, records: &RecordReader<'_>, listing: &PageListing) -> Doubts {
+        let has_login = self.mirror_request.credentials.is_some();
+        let scope = self.client_request.route.key_scope();
+        let mut doubts = Doubts::default();
+        for StoredRecord { artifact, reason, .. } in self.described_by_page(records) {
+            for file in &artifact.files {
+                let is_withdrawn = !file.is_withdrawn;
+                if listing.omits(&artifact.version, &file.name) != Some(is_withdrawn) {
+                    continue;
+                }
+                // The service must have offered the file to this client before.
+                let was_public = artifact.is_listed_in(&scope);
+                let is_proved = match (has_login, *reason == RecordReason::Imported) {
+                    (true, _) if was_public => {
+                        doubts.needs_public_page = true;
+                        false
+                    }
+                    _ if was_public || !is_withdrawn => true,
+                    (false, is_imported) => is_imported && listing.dates(&artifact.version),
+                    (true, is_imported) => {
+                        !is_imported
+                            && !file.readers.needed_no_login()
+                            && records.may_read_any(artifact, file).await
+                    }
+                };
+                doubts.own.extend(is_proved.then(|| WithdrawalChange {
+                    repository: artifact.repository.clone(),
+                    version: artifact.version.clone(),
+                    index: artifact.index.clone(),
+                    file: file.name.clone(),
+                    is_withdrawn,
+                }));
+            }
+        }
+        doubts
+    }
+
+    /// The records of the service's versions that belong on the requested page.
+    fn described_by_page<'r>(&self, records: &'r RecordReader<'_>) -> Vec<&'r StoredRecord> {
+        let path = &self.mirror_request.located.place.path;
+        // npm's `NAME/TAG` has one version only.
+        let is_whole = path.ends_with('/')
+            || path.ends_with("/index.html")
+            || percent_encoding::percent_decode_str(path).eq(records.name.repository.bytes());
+        let Some(page) = self.empty_page(records).filter(|_| is_whole) else { return Vec::new() };
+        let mut all = records.all();
+        all.retain(|record| !record.artifact.is_own && page.lists(&record.artifact));
+        all
+    }
+
+    /// Whether the service no longer knows the package. The cache then answers with the kept page, as in an outage.
+    fn is_gone(&self, head: &Response<()>, reason: Option<Reason>) -> bool {
+        matches!(head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+            || reason == Some(Reason::OriginError)
+                && self.mirrors.cache.take_disappearance(&self.page_key())
+    }
+}
+
+fn is_current_page(head: &Response<()>, reason: Option<Reason>) -> bool {
+    matches!(head.status(), StatusCode::OK | StatusCode::NOT_MODIFIED)
+        && reason != Some(Reason::OriginError)
+}
+
+async fn read_listing(records: &RecordReader<'_>, page: PageSource) -> Option<PageListing> {
+    let reader = ListingReader::new(records.kind, &records.name.repository);
+    let (reader, _) = page.read(reader, ListingReader::push).await?;
+    tokio::task::spawn_blocking(|| reader.finish()).await.ok_or_log("a page cannot be parsed")
+}
