@@ -451,19 +451,24 @@ impl UpstreamLocation {
     }
 }
 
-/// Returns `version` in lower case and without a leading `v`, unless it has the characters of a range.
+/// Returns `version` in lower case and without a leading `v`, unless it is written like a range.
 pub(crate) fn plain_version(version: &str) -> Option<String> {
     let is_plain = version.starts_with(|first: char| first.is_ascii_alphanumeric())
         && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_+~:!/".contains(&byte));
     let number = version.strip_prefix(['v', 'V']);
     let number = number.filter(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
-    is_plain.then(|| number.unwrap_or(version).to_ascii_lowercase())
+    let key = number.unwrap_or(version).to_ascii_lowercase();
+    let is_open = matches!(key.rsplit('.').next(), Some("x" | "+" | "latest"));
+    (is_plain && !is_open).then_some(key)
 }
 
 /// [`Preset::version_keys`] for versions with three numbers, of which the part after `+` tells no release from another.
 pub(crate) fn semantic_version_keys(version: &str) -> Vec<String> {
     let is_numbered = |part: &str| part.starts_with(|first: char| first.is_ascii_digit());
-    let key = version.split('+').next().and_then(plain_version);
+    let key = version.split('+').next().map(|it| it.strip_prefix(['v', 'V']).unwrap_or(it));
+    let is_plain =
+        |key: &&str| key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+    let key = key.filter(is_plain).map(str::to_ascii_lowercase);
     Vec::from_iter(
         key.filter(|key| key.split('.').take_while(|part| is_numbered(part)).count() >= 3),
     )

@@ -20,6 +20,17 @@ struct Package {
     #[serde(rename = "dist-tags")]
     tags: HashMap<String, String>,
     versions: HashMap<String, Version>,
+    #[serde(rename = "policyRestrictions")]
+    restrictions: Restrictions,
+}
+
+/// The versions that a mirror's rules have taken off the document.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Restrictions {
+    versions: serde_json::Map<String, serde_json::Value>,
+    /// One line for each reason.
+    message: String,
 }
 
 #[derive(Deserialize)]
@@ -43,11 +54,21 @@ pub(super) async fn list(
     let path = format!("{registry}{}", encode_request_target(&name.repository).replace('/', "%2f"));
     let request = ClientRequest { accept: Some(ACCEPT), ..lister.build_get(path) };
     let document = lister.fetch_document(request.clone()).await?;
-    let Package { tags, versions } = document.json()?;
+    let Package { tags, versions, restrictions } = document.json()?;
     let tag_or_version = name.version.as_deref().unwrap_or("latest");
     let version = tags.get(tag_or_version).map_or(tag_or_version, String::as_str);
     let link = versions.get(version).and_then(|entry| entry.dist.as_ref()?.tarball.as_ref());
     let link = link.ok_or_else(|| {
+        if restrictions.versions.contains_key(version) {
+            let mut lines = restrictions.message.lines();
+            let reason = lines.find(|line| {
+                line.split([' ', ',']).any(|word| word.ends_with(&format!("@{version}")))
+            });
+            return WarmError::NotInIndex(format!(
+                "{name} is refused: {}",
+                reason.unwrap_or(&restrictions.message)
+            ));
+        }
         let suggestion =
             tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
         WarmError::NotInIndex(format!(

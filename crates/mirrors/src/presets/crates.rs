@@ -83,6 +83,9 @@ impl Preset for Crates {
         }
         match location.path.split('/').collect::<Vec<_>>()[..] {
             ["api", "v1", "crates", "new"] | [] => None,
+            ["api", "v1", "crates", name, version, "download"] => {
+                Some(subject_for(name)?.with_version(percent_decode(version)))
+            }
             ["api", "v1", "crates", name, ..] => subject_for(name),
             [.., name] => subject_for(name).filter(|_| location.path == index_path(name)),
         }

@@ -345,7 +345,7 @@ impl PackagePage for PackageDocument {
     // npm takes a version without a date for old enough, so each gets the latest date that it can have.
     fn complete(&mut self, edits: &PageEdits) -> bool {
         if !edits.refusals.is_empty() {
-            self.restrict(&edits.refusals);
+            self.restrict(&edits.refusals, edits.explains_in_tags);
         }
         self.lower_withdrawn_tags();
         let wants_dates = !is_abbreviated(edits.accept);
@@ -407,13 +407,15 @@ impl PackagePage for PackageDocument {
 
 impl PackageDocument {
     /// Moves the tags off the refused versions, and names those in `policyRestrictions`, whose message npm prints for a pin.
-    fn restrict(&mut self, refusals: &BTreeMap<String, String>) {
+    fn restrict(&mut self, refusals: &BTreeMap<String, String>, explains_in_tags: bool) {
         let latest = self.tags.get("latest").and_then(Value::as_str).map(version_sort_key);
         self.repair_dangling_tags();
         if let Some(latest) = latest.filter(|_| !self.tags.contains_key("latest")) {
             let releases =
                 self.passed.iter().filter(|number| prerelease_label(number).next().is_none());
-            let older = releases.filter(|number| version_sort_key(number) < latest);
+            let older = releases.filter(|number| {
+                version_sort_key(number) < latest && !self.withdrawn.contains(*number)
+            });
             match older.max_by_key(|number| version_sort_key(number)) {
                 Some(number) => drop(self.tags.insert("latest".into(), json!(number))),
                 None => self.lacks_latest = true,
@@ -436,6 +438,9 @@ impl PackageDocument {
             lines.push("it refuses more versions; request the tarball of one to see why");
         }
         lines.extend(restrictions.get("message").and_then(Value::as_str));
+        if let Some(latest) = self.tags.get("latest").filter(|_| explains_in_tags).cloned() {
+            self.tags.extend(lines.iter().map(|line| (format!("{line}; latest"), latest.clone())));
+        }
         let restrictions = json!({ "message": lines.join("\n"), "versions": versions });
         self.others.insert("policyRestrictions".into(), restrictions);
     }

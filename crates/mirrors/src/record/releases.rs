@@ -139,6 +139,10 @@ impl ReleaseReader {
                 texts_of("time").filter_map(|(name, time)| Some((name, parse_time(time)?))),
             );
             let modified = package["modified"].as_str().and_then(parse_time);
+            // A mirror that has only the short form gives each version the date of the last change, as the latest possible one.
+            if list.dates.values().filter(|date| Some(**date) == modified).count() > 1 {
+                list.dates.retain(|_, date| Some(*date) != modified);
+            }
             list.modified_ms = modified.max(list.dates.remove("modified"));
         }
         list

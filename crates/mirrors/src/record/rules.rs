@@ -91,6 +91,8 @@ pub struct PageEdits {
     pub available_links: Option<BTreeSet<String>>,
     /// The entries that clients must pass over, by [name](PageEntry::name), with the reason for a client that has pinned one.
     pub refusals: BTreeMap<String, String>,
+    /// Whether the reasons also become the names of dist-tags. These are all that pnpm prints of a page that lacks a pinned version.
+    pub explains_in_tags: bool,
 }
 
 /// A recorded version that a page is to list.

@@ -21,6 +21,7 @@ fn adding(kind: RecordKind, version: &str, accept: &'static str) -> PageEdits {
         ..ArtifactRecord::new(kind, "a".into(), version.into())
     };
     PageEdits {
+        explains_in_tags: false,
         refusals: std::collections::BTreeMap::new(),
         accept,
         base_url: "/".into(),

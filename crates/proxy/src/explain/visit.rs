@@ -13,11 +13,11 @@ use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
-use crate::mirror::visit::RefusalMessage;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, set_header};
+use crate::upstream::refusal::refusal_in;
 
 struct ExplainDryRun {
     mirrors: Arc<MirrorService>,
@@ -50,7 +50,7 @@ pub(super) async fn explain(
             {
                 return failure_finding;
             }
-            let error = response.head.extensions_mut().remove().map(|RefusalMessage(text)| text);
+            let error = refusal_in(&response.head);
             RequestPrediction { error, ..explainer.prediction(request, served, reason) }
         }
         Err(error) => dry_run

@@ -3,6 +3,7 @@ mod bodiless;
 mod digest;
 mod early;
 mod kept_file;
+mod moved_tag;
 mod web_page;
 
 use std::pin::pin;
@@ -14,7 +15,7 @@ use futures_util::future::BoxFuture;
 use http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, RANGE,
 };
-use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use straightway_caching::{ResponseDirectives, resolve_reference};
 use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
@@ -26,7 +27,7 @@ use super::permit::HubAccess;
 use super::reader::MirrorReader;
 use super::resolve::Resolution;
 use super::send::{RequestDestination, ServiceCall};
-use super::{document, fields, former, keys, renamed};
+use super::{document, fields, former, renamed};
 use crate::clock::now_ms;
 use crate::mirror::service::MirrorService;
 use crate::origin::peers::Peers;
@@ -36,9 +37,7 @@ use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
 use crate::route::LocatedResource;
 use crate::upstream::fields::apply_response_headers;
 use crate::upstream::refusal::{DENIAL_STATUS, PRESENT_NAME_HEADER, refusal_in, refusal_response};
-use crate::upstream::{
-    FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advisory_headers, drain,
-};
+use crate::upstream::{FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, drain};
 
 type OriginResult = Result<Response<OriginBody>, OriginError>;
 
@@ -565,41 +564,6 @@ impl<'a> MirrorFetch<'a> {
             .link
             .as_ref()
             .is_some_and(|link| self.request.is_target_of(link)))
-    }
-
-    /// If an image tag now points to a new manifest, fetches that manifest before the cached tag is updated. A rate-limiting registry may
-    /// answer the `HEAD` for the tag but refuse the `GET` for the manifest. The tag must then stay on the previous version, which can still
-    /// be served. `new_headers` comes from the tag's new response, and `cached_etag` from its cached one.
-    async fn fetch_moved_tag(
-        &self,
-        new_headers: &HeaderMap,
-        cached_etag: Option<&HeaderValue>,
-    ) -> Result<(), IndexReadError> {
-        let path = self.mirror_request.path();
-        let new_body_name = SharedBodyId::from_headers(new_headers).filter(|name| {
-            cached_etag.is_some_and(|cached_etag| cached_etag != name.etag)
-                && name
-                    .digest
-                    .as_ref()
-                    .is_some_and(|digest| self.preset.lasting_path(path, digest).is_some())
-        });
-        let Some(name) = new_body_name else { return Ok(()) };
-        let body_request =
-            MirrorRequest { step: MirrorStep::Body(name), ..self.mirror_request.clone() };
-        let at = self.request.original.path_and_query.clone();
-        let request = keys::build_request(
-            self.mirrors,
-            self.request,
-            at,
-            body_request,
-            Method::GET,
-            HeaderMap::new(),
-        );
-        let head = self.mirrors.cache.get(&Arc::new(request), Extensions::new).await?.head;
-        if fields::is_outage(head.status()) {
-            return Err(IndexReadError::Outage(head.status(), advisory_headers(head.headers())));
-        }
-        Ok(())
     }
 }
 

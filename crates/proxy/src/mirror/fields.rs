@@ -276,3 +276,12 @@ pub(super) fn map_links(headers: &mut HeaderMap, map: impl Fn(&str) -> Option<St
         }
     }
 }
+
+/// The beginning of pnpm's `User-Agent`. It gets its own form of a filtered page.
+pub(super) const PNPM_AGENT: &[u8] = b"pnpm/";
+
+pub(super) fn is_pnpm(headers: &HeaderMap) -> bool {
+    headers
+        .get(http::header::USER_AGENT)
+        .is_some_and(|agent| agent.as_bytes().starts_with(PNPM_AGENT))
+}

@@ -37,6 +37,7 @@ const SIGNED_PAGE_LIFETIME: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(super) struct MadePages {
     pages: TableCache<MadePage, MAX_BYTES>,
+    pub(super) filtered: TableCache<FilteredPage, MAX_BYTES>,
     /// These writers may wait for a service, so they must not hold up the pages of an outage.
     online_permits: Semaphore,
     other_permits: Semaphore,
@@ -51,6 +52,22 @@ pub(super) struct MadePage {
     pub(super) links: String,
     pub(super) sources: Vec<SourceVersion>,
     expires_at: Option<Instant>,
+}
+
+/// What the rules for versions make of one version of a page.
+#[derive(Debug)]
+pub(super) struct FilteredPage {
+    pub(super) outcome: FilterOutcome,
+    /// When the next refused version comes of age, in Unix milliseconds.
+    pub(super) expires_ms: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum FilterOutcome {
+    Unchanged,
+    Made(Response<Bytes>),
+    /// No version of npm is left. Only a 403 makes all its clients print the reason.
+    Refused(String),
 }
 
 /// The inputs of a page.
@@ -101,6 +118,7 @@ impl Default for MadePages {
     fn default() -> Self {
         Self {
             pages: TableCache::default(),
+            filtered: TableCache::default(),
             online_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
             other_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
             filter_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
-use http::header::{CACHE_CONTROL, CONTENT_LENGTH, VIA};
+use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, VIA};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use thiserror::Error;
@@ -15,8 +15,9 @@ use super::{coding, keys};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::request::ProxyRequest;
+use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header};
+use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{LocatedResource, MirrorRouting};
 
 /// Maximum number of cache keys returned by one prefix search.
@@ -222,6 +223,25 @@ impl<'a> MirrorReader<'a> {
     pub(super) async fn keys(self, prefix: &str) -> Vec<String> {
         self.mirrors.store.sorted_keys(prefix, MAX_KEYS).await
     }
+}
+
+/// Builds an internal `GET` for `target` on the client's mirror route.
+pub(super) fn internal_request(
+    client_request: &ProxyRequest,
+    credentials: Option<&HeaderValue>,
+    target: &str,
+    accept: &str,
+) -> Option<Arc<ProxyRequest>> {
+    let mut headers = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
+    headers.extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
+    headers.extend(keys::select_headers(&client_request.headers, &[BACKGROUND_HEADER]));
+    // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
+    let client_info =
+        ClientInfo { takes_mapped: false, is_member: false, ..client_request.client.clone() };
+    let route = client_request.route.clone();
+    let host = client_request.client_url().0;
+    let uri = target.parse().ok()?;
+    Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, headers, client_info)))
 }
 
 /// Passes each chunk of the response's text to `on_chunk`, however it is stored. Fails if the text exceeds `limit` bytes.

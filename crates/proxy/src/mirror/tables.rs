@@ -13,7 +13,6 @@ use quick_cache::unsync::Cache;
 use straightway_mirrors::record::{ArtifactRecord, ReleaseList, file_table};
 use straightway_mirrors::{FileTable, IndexTable};
 
-use super::visit::rules::FilteredPage;
 use crate::bounded_table::BoundedTable;
 
 /// The memory limit for the tables of lists, and separately of records. 200,000 files take about 40 MB.
@@ -31,7 +30,6 @@ pub(super) struct Tables {
     pub(super) records: TableCache<RecordTable, MAX_TABLE_BYTES>,
     pub(super) indexes: TableCache<IndexTable, MAX_INDEX_TABLE_BYTES>,
     pub(super) releases: TableCache<ReleaseList, MAX_INDEX_TABLE_BYTES>,
-    pub(super) filtered_pages: TableCache<FilteredPage, { 48 << 20 }>,
     pub(super) commits: TableCache<NamedCommit, { 4 << 20 }>,
 }
 

@@ -23,6 +23,7 @@ use crate::origin::peers::Peers;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{LocatedResource, Route};
+use crate::upstream::refusal::refusal_in;
 
 /// No client uses this host, so a page that is stored for one host only does not pass.
 const HOST: &str = "trial.invalid";
@@ -86,10 +87,10 @@ impl MirrorService {
         let run =
             Arc::new(OutageDryRun { mirrors: self.clone(), lacks_body: AtomicBool::new(false) });
         let result = self.serve(&request, preset, StepSource::DryRun(run.clone())).await;
-        if result.is_ok_and(|response| response.head.status().as_u16() < 400) {
+        if result.as_ref().is_ok_and(|response| response.head.status().as_u16() < 400) {
             return TrialOutcome::Served;
         }
-        if let Some(message) = route.refusal(&request.original.path_and_query, false) {
+        if let Some(message) = result.ok().and_then(|response| refusal_in(&response.head)) {
             return TrialOutcome::Refused(message);
         }
         let is_document = matches!(located.resource.form, StorageForm::Document(_));

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::{HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::{
     FreshnessClass, IndexEntry, IndexRelations, PathAction, Preset, Search, Sha256,
@@ -23,7 +23,7 @@ use super::fields::is_outage;
 use super::hot::ResponseDependencies;
 use super::index_tables::{IndexSource, read_table};
 use super::keys;
-use super::reader::ReadFailure;
+use super::reader::{ReadFailure, internal_request};
 use super::served::{IndexNotification, IndexSearchResult, ServedIndex, route_and_credentials};
 use super::service::MirrorService;
 use super::steps::{MirrorResult, StepSource};
@@ -34,10 +34,9 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::request::{ClientInfo, ProxyRequest, looks_signed};
+use crate::request::{ProxyRequest, looks_signed};
 use crate::route::{
     FileListing, IndexPage, LifetimeRule, LocatedResource, MirrorRouting, spelling,
 };
@@ -535,25 +534,6 @@ fn page_request(
         return None;
     };
     Some((request, located))
-}
-
-/// Builds an internal `GET` for `target` on the client's mirror route.
-pub(super) fn internal_request(
-    client_request: &ProxyRequest,
-    credentials: Option<&HeaderValue>,
-    target: &str,
-    accept: &str,
-) -> Option<Arc<ProxyRequest>> {
-    let mut headers = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
-    headers.extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
-    headers.extend(keys::select_headers(&client_request.headers, &[BACKGROUND_HEADER]));
-    // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
-    let client_info =
-        ClientInfo { takes_mapped: false, is_member: false, ..client_request.client.clone() };
-    let route = client_request.route.clone();
-    let host = client_request.client_url().0;
-    let uri = target.parse().ok()?;
-    Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, headers, client_info)))
 }
 
 async fn take_text(index: &mut ProxyResponse) -> Result<Vec<u8>, ReadFailure> {

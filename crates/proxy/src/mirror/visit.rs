@@ -3,6 +3,7 @@
 pub(super) mod any_host;
 pub(super) mod forms;
 pub(super) mod known;
+mod local;
 mod named_body;
 mod one_body;
 mod own;
@@ -10,7 +11,7 @@ mod pages;
 mod passed;
 mod registry;
 mod response;
-pub(super) mod rules;
+mod rules;
 pub(super) mod substitutes;
 
 use std::sync::Arc;
@@ -18,13 +19,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, CACHE_CONTROL, RANGE, VARY};
-use http::{HeaderMap, HeaderValue, Method, Response};
-use hyper::ext::ReasonPhrase;
-use straightway_mirrors::{Client, FreshnessClass, Origin, Preset, StorageForm};
+use http::{HeaderMap, HeaderValue, Method};
+use straightway_mirrors::{FreshnessClass, Origin, Preset, StorageForm};
 
+pub(crate) use self::local::{answer_without_origin, refuse};
 use self::passed::BypassHandler;
 use self::response::{as_client, finish, local_response};
-use super::fields::{forbid_storing, is_outage, stale_seconds};
+use super::fields::{is_outage, stale_seconds};
 use super::hot::{MirrorHit, ResponseDependencies};
 use super::keys::{self, select_headers};
 use super::member_links::answer_with_link;
@@ -41,18 +42,14 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, SharedBodyId, name_grants_access, set_header,
+    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, SharedBodyId, name_grants_access,
 };
-use crate::route::{
-    CENTRE_PROBE_PATH, LocatedResource, MIRROR_URL_HEADER, MirrorRouting, spelling,
-};
-use crate::upstream::refusal::{PRESENT_NAME_HEADER, refusal_in, set_refusal};
+use crate::route::{LocatedResource, MirrorRouting};
+use crate::upstream::refusal::{PRESENT_NAME_HEADER, refusal_in};
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
 /// How long to wait for an unresponsive origin before serving a stale response. Some clients give up after ten seconds.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// Reverse proxies limit the size of a response's head.
-const MAX_REASON_PHRASE_CHARS: usize = 512;
 /// The range and conditional headers that are applied to a shared body. Date conditions are excluded, because a body shared by several URLs
 /// has no meaningful modification date.
 const RANGE_AND_ETAG_HEADERS: [&str; 3] = ["range", "if-range", "if-none-match"];
@@ -247,52 +244,6 @@ impl MirrorService {
         Ok(response)
     }
 }
-
-/// Returns the response if the mirror handles `request` by itself, for example because its `allow` or `deny` rules reject it. Every mirror
-/// request goes through this check.
-pub(crate) fn answer_without_origin(
-    request: &ProxyRequest,
-    is_forwarded: bool,
-) -> Option<ProxyResponse> {
-    let preset = request.preset()?;
-    let node_url = request.node_url();
-    let client = as_client(request, &node_url);
-    if client.path == CENTRE_PROBE_PATH {
-        let mut response = Response::new(String::new());
-        let url = format!("{}{}", request.public_url(), request.route.settings.path);
-        set_header(response.headers_mut(), MIRROR_URL_HEADER, url);
-        forbid_storing(response.headers_mut());
-        return Some(local_response(request, preset, response, Reason::OwnAnswer));
-    }
-    if let Some(response) = preset.answer(&Client { path: &spelling::path(client.path), ..client })
-    {
-        return Some(local_response(request, preset, response, Reason::OwnAnswer));
-    }
-    let message = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
-    refuse(request, &message).ok()
-}
-
-/// Answers 403 in the form that the mirror's clients show.
-pub(crate) fn refuse(request: &ProxyRequest, message: &str) -> MirrorResult {
-    let preset = request.preset().ok_or(ProxyError::NotStored)?;
-    let mut refusal = preset.refusal(as_client(request, "").path, message);
-    refusal.extensions_mut().insert(RefusalMessage(message.to_owned()));
-    set_refusal(refusal.headers_mut(), message);
-    // pip, pnpm and Yarn print nothing but the status line.
-    let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
-    let phrase =
-        "Forbidden: ".chars().chain(message.chars().take(MAX_REASON_PHRASE_CHARS).map(printable));
-    if !preset.has_blobs()
-        && let Ok(phrase) = ReasonPhrase::try_from(phrase.collect::<String>())
-    {
-        refusal.extensions_mut().insert(phrase);
-    }
-    Ok(local_response(request, preset, refusal, Reason::Denied))
-}
-
-/// Response extension that tells `explain` why a rule refuses the request.
-#[derive(Debug, Clone)]
-pub(crate) struct RefusalMessage(pub(crate) String);
 
 impl<'a> MirrorHandler<'a> {
     /// Creates the state for handling one request. If another cluster member sent the request, the second value says which cache entry it

@@ -44,7 +44,7 @@ impl DenyList {
         if entry.is_empty() {
             return Ok(());
         }
-        // npm's rules for names would take these for packages that nobody asks for.
+        // npm's rules for names would take these for packages, and so deny nothing.
         let kind = entry.split_once(':').and_then(|(kind, _)| find_preset(kind));
         if !entry.is_ascii()
             || entry.len() > 2 * MAX_SHOWN_CHARS

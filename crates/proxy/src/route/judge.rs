@@ -1,31 +1,12 @@
 //! [`PackageRules::judge`]: the one decision whether a mirror serves a name, a version and a date, for pages and files alike.
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use jiff::Timestamp;
 use straightway_mirrors::Preset;
 use straightway_mirrors::record::ReleaseDate;
 
 use super::name_pattern::Candidate;
-use super::name_rules::{NameRules, sanitize_name};
-
-/// The setting `min_age`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MinAge {
-    /// Which releases are too young.
-    pub limit: AgeLimit,
-    /// The value as the operator wrote it, for messages.
-    pub text: String,
-}
-
-/// Which releases are too young.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AgeLimit {
-    /// Those that were published less than this long ago.
-    Within(Duration),
-    /// Those that were published at or after this time, in Unix milliseconds.
-    Since(u64),
-}
+use super::name_rules::{AgeLimit, NameRules, sanitize_name};
 
 /// What is judged of a package.
 #[derive(Debug, Clone, Copy, Default)]
@@ -91,6 +72,15 @@ impl PackageRules<'_> {
     /// Whether [`Self::judge`] may refuse any version.
     pub(crate) fn may_refuse(&self) -> bool {
         self.has_min_age() || !self.denied.is_empty() || !self.listed.is_empty()
+    }
+
+    /// Returns the message for a path that may bring any version of the package, unless all of them are allowed.
+    pub(crate) fn refusal_of_unknown_version(&self) -> Option<String> {
+        let is_free = self.denied.is_empty() && self.excepted.contains(&None);
+        let name = sanitize_name(self.name);
+        (self.may_refuse() && !is_free).then(|| format!(
+            "this mirror has rules for the versions of {name}, and this path shows no version; use the usual path, or list {name} in except"
+        ))
     }
 
     pub(crate) fn has_min_age(&self) -> bool {
@@ -194,13 +184,14 @@ fn time_text(time_ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use proptest::prelude::*;
     use straightway_mirrors::record::ReleaseDate::{At, Before, Unknown};
     use straightway_mirrors::{Origin, find_preset};
 
     use super::*;
-    use crate::route::{DenyList, NamePattern};
+    use crate::route::{DenyList, MinAge, NamePattern};
 
     const ORIGIN: Origin<'static> = Origin { host: "origin.example", path: "" };
     const DAY: u64 = 86_400_000;
@@ -230,6 +221,7 @@ mod tests {
             ("crates", "a@1.0.0", "a", "1.0.0+zlib.1", "1.0.0-1"),
             ("go", "git.example/a@2.0.0", "git.example/a", "v2.0.0+incompatible", "v2.0.1"),
             ("maven", "org.a:b:1.0", "org.a:b", "1.0", "1.0.1"),
+            ("maven", "maven:maven:b:1.0", "maven:b", "1.0", "1.0.1"),
             ("conda", "a=1.0", "channel/a", "1.0", "1.0.1"),
             ("apt", "a=1:2.0-1", "a", "2.0-1", "2.0-1+deb12u1"),
             ("github", "a/b@v1.0", "a/b", "v1.0", "v1.0.1"),
@@ -260,9 +252,14 @@ mod tests {
             ("npm", "a,1.0.0"),
             ("npm", "\"a\""),
             ("npm", "pypi:a"),
+            ("npm", "zq0star0qz"),
             ("pypi", "a>=1"),
             ("pypi", "a~=1.0"),
             ("pypi", "a==1.*"),
+            ("pypi", "a==1.x"),
+            ("maven", "org.a:b:1.+"),
+            ("maven", "org.a:b@LATEST"),
+            ("maven", "org.a:b:jar:1.0"),
             ("docker", "alpine:3"),
             ("huggingface", "a/b@main"),
         ] {

@@ -3,7 +3,8 @@ use straightway_mirrors::{ArtifactName, Origin, Preset};
 
 use super::pattern::PathPattern;
 
-/// A placeholder for `*`, so that a wildcard pattern can be parsed as an ordinary artifact name.
+/// A placeholder for `*`, so that a wildcard pattern can be parsed as an ordinary artifact name. A name that contains it is
+/// an error, or a published one could turn a list of malware into a wildcard.
 const WILDCARD_PLACEHOLDER: &str = "zq0star0qz";
 
 /// A case-insensitive pattern for repository names, in which `*` matches any text. It may be limited to one version.
@@ -52,6 +53,7 @@ impl NamePattern {
         };
         let name = qualified_name.parse::<ArtifactName>().ok().filter(|name| {
             name.version.is_none()
+                && !input.to_ascii_lowercase().contains(WILDCARD_PLACEHOLDER)
                 && !name
                     .repository
                     .contains(['[', ']', '{', '}', '^', '$', '|', ',', ';', '%', '<', '>'])
@@ -87,7 +89,7 @@ impl NamePattern {
         };
         let invalid = || {
             format!(
-                "{input:?} is no package of a {} mirror; write NAME or NAME@VERSION, with one exact version, and with * for any text of the name",
+                "{input:?} is no package of a {} mirror; write NAME or NAME@VERSION, with one exact version, and with * for any text of the name, or a list of them",
                 preset.about().name
             )
         };
@@ -95,7 +97,12 @@ impl NamePattern {
             "*" => None,
             exact => Some(preset.version_keys(exact).into_iter().next().ok_or_else(invalid)?),
         };
+        // The name keeps its `KIND:`, because a group of Maven may itself be called `maven`.
+        let name = &input[..input.len() - text.len() + name.len()];
         let pattern = Self::new(preset, origin, name).map_err(|_| invalid())?;
+        if pattern.name.matches(':').count() > 1 {
+            return Err(invalid());
+        }
         Ok(Self { original_text: input.to_owned(), version, ..pattern })
     }
 

@@ -8,7 +8,7 @@ use super::aliases::normalize_host;
 use super::deny_list::DenyList;
 use super::judge::{PackageRules, Release};
 use super::name_pattern::NamePattern;
-use super::name_rules::{possible_names, sanitize_name};
+use super::place_rules::possible_names;
 use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
 use super::{MirrorRouting, Route, reading, spelling};
 
@@ -92,13 +92,8 @@ impl Route {
         if (is_document || is_setting) && spelling::has_no_dot_segments(&path) {
             return None;
         }
-        let mut names = self.repositories_in(&Method::GET, target).into_iter();
-        let name =
-            names.find(|name| self.rules_of(name).is_some_and(|rules| rules.may_refuse()))?;
-        Some(format!(
-            "this mirror has rules for the versions of {}, and cannot apply them to this path; use the usual one",
-            sanitize_name(&name)
-        ))
+        let names = self.repositories_in(&Method::GET, target);
+        names.iter().find_map(|name| self.rules_of(name)?.refusal_of_unknown_version())
     }
 
     /// Whether the route has the setting `own_names`.

@@ -6,6 +6,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Uri};
 
 use crate::cache::hot::url_hash;
+use crate::mirror::fields::PNPM_AGENT;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 use crate::request::coding::accepts_gzip;
@@ -13,10 +14,12 @@ use crate::request::coding::accepts_gzip;
 /// The parts of a request that determine a mirror's response, used as the key in a thread's table of recent responses. `T` is a borrowed or
 /// owned byte string.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent parts of a request")]
 pub(super) struct RequestSelector<T> {
     is_head: bool,
     is_https: bool,
     accepts_gzip: bool,
+    is_pnpm: bool,
     host: T,
     public_url: Option<Arc<PublicUrl>>,
     target: T,
@@ -77,6 +80,7 @@ impl<'a> RequestSelector<&'a [u8]> {
             is_head: method == Method::HEAD,
             is_https,
             accepts_gzip: false,
+            is_pnpm: false,
             host: host.as_bytes(),
             public_url: None,
             target: uri.path_and_query()?.as_str().as_bytes(),
@@ -91,6 +95,7 @@ impl<'a> RequestSelector<&'a [u8]> {
             match name.as_str() {
                 "accept" => selector.accept = selector.accept.or(Some(value)),
                 "accept-encoding" => selector.accepts_gzip = accepts_gzip(headers),
+                "user-agent" => selector.is_pnpm = value.starts_with(PNPM_AGENT),
                 "authorization" => selector.authorization = Some(value),
                 "if-none-match" => selector.if_none_match = Some(value),
                 "if-modified-since" => selector.if_modified_since = Some(value),
@@ -126,7 +131,7 @@ impl<'a> RequestSelector<&'a [u8]> {
     pub(super) fn matches(&self, other: &OwnedSelector) -> bool {
         self.target == &*other.target
             && (self.is_head, self.is_https) == (other.is_head, other.is_https)
-            && self.accepts_gzip == other.accepts_gzip
+            && (self.accepts_gzip, self.is_pnpm) == (other.accepts_gzip, other.is_pnpm)
             && self.host == &*other.host
             && self.public_url == other.public_url
             && self.accept == other.accept.as_deref()
@@ -140,6 +145,7 @@ impl<'a> RequestSelector<&'a [u8]> {
             is_head: self.is_head,
             is_https: self.is_https,
             accepts_gzip: self.accepts_gzip,
+            is_pnpm: self.is_pnpm,
             host: self.host.into(),
             public_url: self.public_url.clone(),
             target: self.target.into(),

@@ -461,6 +461,7 @@ impl MirrorHandler<'_> {
             additions: Vec::new(),
             available_links: None,
             refusals: BTreeMap::new(),
+            explains_in_tags: false,
         }
     }
 

@@ -11,13 +11,14 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::Response;
-use http::header::CONTENT_TYPE;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
 use straightway_mirrors::record::{RecordKind, RecordReason, ReleaseList};
 use straightway_mirrors::{Preset, RequestedArtifact, Resource, StorageForm, UpstreamLocation};
 
-pub(in crate::mirror) use self::pages::FilteredPage;
+use self::dates::copy_of;
 use super::response::{as_client, local_response};
 use super::{locate, refuse};
+use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::fields::forbid_storing;
 use crate::mirror::hot::ResponseDependencies;
@@ -64,12 +65,16 @@ impl MirrorService {
             {
                 return refuse(client, &message);
             }
+            // `npm dist-tag add` changes nothing if the tag seems to be set already.
+            let is_reader = !client.headers.contains_key(AUTHORIZATION);
             let subject = preset.subject(&place);
             let visit =
                 subject.as_ref().and_then(|it| RuledVisit::new(self, client, &source, &place, it));
             match (visit, routing) {
                 (Some(visit), MirrorRouting::Cached(located)) => visit.answer(&located).await,
-                (Some(visit), MirrorRouting::Forwarded) if place.path.ends_with("/dist-tags") => {
+                (Some(visit), MirrorRouting::Forwarded)
+                    if place.path.ends_with("/dist-tags") && is_reader =>
+                {
                     visit.answer_tags().await
                 }
                 _ => self.serve_unfiltered(client, preset, source.clone()).await,
@@ -116,18 +121,29 @@ impl<'a> RuledVisit<'a> {
         {
             return refusal;
         }
-        let response = self.unfiltered(self.client).await?;
-        // A dry run has no bodies.
+        // A registry may keep its tarballs under paths that look like `NAME/TAG`.
+        let stem = self.place.path.strip_suffix(".tgz").unwrap_or_default();
+        if is_document
+            && stem.len() > self.subject.repository.len()
+            && let Some(message) = self.rules.refusal_of_unknown_version()
+        {
+            return refuse(self.client, &message);
+        }
+        let mut response = self.unfiltered(self.client).await?;
         if !is_document
             || version.is_some()
-            || self.is_dry_run()
             || !matches!(response.head.status().as_u16(), 200 | 304)
         {
             return Ok(response);
         }
+        // Without the body, a dry run cannot tell the `ETag` that clients get.
+        if self.is_dry_run() {
+            response.head.headers_mut().remove(ETAG);
+            return Ok(response);
+        }
         let tag = self.place.path.strip_prefix(&self.subject.repository);
         match tag.and_then(|rest| rest.strip_prefix('/')).filter(|_| self.kind == RecordKind::Npm) {
-            Some(tag) => match self.instead_of_tag(tag).boxed().await {
+            Some(tag) => match self.instead_of_tag(tag, copy_of(&response)).boxed().await {
                 Some(answer) => answer,
                 None => Ok(response),
             },
@@ -136,8 +152,8 @@ impl<'a> RuledVisit<'a> {
     }
 
     /// Answers for `NAME/TAG` if the service's version for it is refused.
-    async fn instead_of_tag(&self, tag: &str) -> Option<MirrorResult> {
-        let list = match self.read_list(self.client, self.reopen().await).await {
+    async fn instead_of_tag(&self, tag: &str, copy: Option<ProxyResponse>) -> Option<MirrorResult> {
+        let list = match self.read_list(self.client, self.reopen(copy).await).await {
             Ok(list) => list,
             Err(failure) => return Some(*failure),
         };
@@ -199,7 +215,7 @@ impl<'a> RuledVisit<'a> {
             mirrors: self.mirrors,
             client_request: self.client,
             host: None,
-            credentials: self.client.headers.get(http::header::AUTHORIZATION),
+            credentials: self.client.headers.get(AUTHORIZATION),
             source: &StepSource::Cache,
         }
     }

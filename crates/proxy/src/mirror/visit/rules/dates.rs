@@ -2,48 +2,57 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MODIFIED_SINCE, IF_NONE_MATCH};
-use http::{Method, StatusCode};
+use http::header::{
+    AGE, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_MODIFIED_SINCE, IF_NONE_MATCH,
+};
+use http::{HeaderValue, Method, StatusCode};
 use straightway_mirrors::record::{ReleaseList, ReleaseReader};
 
 use super::RuledVisit;
+use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::keys::select_headers;
 use crate::mirror::made_pages::PageSource;
-use crate::mirror::reader::NodePath;
+use crate::mirror::reader::{NodePath, internal_request};
 use crate::mirror::steps::{MirrorResult, StepSource};
-use crate::mirror::versions::internal_request;
-use crate::mirror::visit::locate;
+use crate::mirror::visit::response::finish;
+use crate::mirror::visit::{MirrorHandler, locate};
 use crate::reason::Reason;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::route::{FileListing, LifetimeRule, MirrorRouting};
 use crate::upstream::OriginError;
 
-/// The list of a page in its form with dates.
-pub(super) struct DatedList {
-    pub(super) list: Arc<ReleaseList>,
-    /// Whether the service has failed, so that the dates may be only the latest possible ones.
-    pub(super) is_stale: bool,
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) enum PageVersion {
+    Tagged(HeaderValue),
+    Stored { time_ms: u64, len: u64 },
 }
 
 impl RuledVisit<'_> {
     /// Builds the client's request for another `path` of the mirror.
     pub(super) fn request_for(&self, path: &str, accept: &str) -> Option<Arc<ProxyRequest>> {
         let target = format!("{}{path}", self.client.route.settings.path);
-        internal_request(self.client, self.client.headers.get(AUTHORIZATION), &target, accept)
+        let login = self.client.headers.get(AUTHORIZATION);
+        let mut request = internal_request(self.client, login, &target, accept)?;
+        let directives = select_headers(&self.client.headers, &[CACHE_CONTROL.as_str()]);
+        Arc::get_mut(&mut request)?.headers.extend(directives);
+        Some(request)
     }
 
-    /// Opens the requested page to read it, because the response for the client may be a 304 or have no body.
-    pub(super) async fn reopen(&self) -> MirrorResult {
+    /// Opens the requested page to read it. `copy` is [one](copy_of) of the response for the client, if that has the body at hand.
+    pub(super) async fn reopen(&self, copy: Option<ProxyResponse>) -> MirrorResult {
+        if let Some(copy) = copy {
+            return Ok(copy);
+        }
         let mut headers = self.client.headers.clone();
         for name in [IF_NONE_MATCH, IF_MODIFIED_SINCE] {
             headers.remove(name);
         }
-        let mut request = self.client.subrequest(Method::GET, headers);
-        request.client.takes_mapped = false;
-        self.unfiltered(&Arc::new(request)).await
+        self.unfiltered(&Arc::new(self.client.subrequest(Method::GET, headers))).await
     }
 
     /// Returns the list of the page at `path`, however old. Never asks the service.
@@ -56,12 +65,13 @@ impl RuledVisit<'_> {
         self.read_list(&request, Ok(page)).await.ok()
     }
 
-    /// Returns the dates of the page at `path`. It is revalidated if it lacks one of the `wanted` entries, which may be newer.
+    /// Returns the dates of the page at `path`, for which no other form can stand in. The page is revalidated if it lacks one of the
+    /// `wanted` entries, which may be newer.
     pub(super) async fn dated_list(
         &self,
         path: &str,
         wanted: &[&str],
-    ) -> Result<DatedList, Box<MirrorResult>> {
+    ) -> Result<Arc<ReleaseList>, Box<MirrorResult>> {
         let unknown_path = || Box::new(Err(ProxyError::NotStored));
         let request = self.request_for(path, ReleaseList::DATED_FORM).ok_or_else(unknown_path)?;
         let mut rule = LifetimeRule::Fresh;
@@ -70,14 +80,23 @@ impl RuledVisit<'_> {
                 return Err(unknown_path());
             };
             located.set_listing(FileListing { rule, ..FileListing::default() });
-            let page =
-                self.mirrors.serve_resource(&request, self.preset, *located, StepSource::Cache);
-            let page = page.boxed().await;
-            let result = page.as_ref().ok().map(|page| page.result);
-            let is_stale = result.is_some_and(|result| result.reason == Some(Reason::OriginError));
+            let (visit, _) = MirrorHandler::new(
+                self.mirrors,
+                &request,
+                self.preset,
+                *located,
+                StepSource::Cache,
+            );
+            let page = visit.resolve_and_send().boxed().await;
+            let is_latest = page.as_ref().is_ok_and(|page| {
+                page.result.served == ProxyCacheOutcome::Miss
+                    && !page.head.headers().contains_key(AGE)
+                    || page.result.reason == Some(Reason::OriginError)
+            });
+            let page = page.map(|page| finish(&request, self.preset, page));
             let list = self.read_list(&request, page).await?;
-            if is_stale || rule != LifetimeRule::Fresh || wanted.iter().all(|it| list.knows(it)) {
-                return Ok(DatedList { list, is_stale });
+            if is_latest || rule != LifetimeRule::Fresh || wanted.iter().all(|it| list.knows(it)) {
+                return Ok(list);
             }
             rule = LifetimeRule::Since(now_ms() + 1);
         }
@@ -94,8 +113,8 @@ impl RuledVisit<'_> {
             ResponseDependencies::prevent_reuse(&mut page);
             return Err(Box::new(Ok(page)));
         }
+        let version = version_of(&page);
         let source = PageSource::current(page).ok_or_else(unreadable)?;
-        let version = source.version.clone();
         // Forms may share an `ETag`.
         let content_type = source.headers().get(CONTENT_TYPE).cloned();
         let read = async {
@@ -113,6 +132,28 @@ impl RuledVisit<'_> {
             None => read.await.map(|(list, _)| Arc::new(list)),
         };
         list.ok_or_else(unreadable)
+    }
+}
+
+/// Returns a second response with the body of `response`, if that is whole and at hand.
+pub(super) fn copy_of(response: &ProxyResponse) -> Option<ProxyResponse> {
+    let body = match &response.body {
+        _ if response.head.status() != StatusCode::OK => return None,
+        ProxyBody::Stored(body) => ProxyBody::Stored(body.clone()),
+        ProxyBody::Bytes(bytes) => ProxyBody::Bytes(bytes.clone()),
+        _ => return None,
+    };
+    Some(ProxyResponse { head: response.head.clone(), body, result: response.result })
+}
+
+/// Tells the versions of a page apart without reading it. `None` for a page without an `ETag` that is not stored.
+pub(super) fn version_of(response: &ProxyResponse) -> Option<PageVersion> {
+    match (response.head.headers().get(ETAG), &response.body) {
+        (Some(etag), _) => Some(PageVersion::Tagged(etag.clone())),
+        (None, ProxyBody::Stored(StoredBody { object, .. })) => {
+            Some(PageVersion::Stored { time_ms: object.meta().stored_ms, len: object.len() })
+        }
+        (None, _) => None,
     }
 }
 

@@ -11,9 +11,14 @@ use super::RuledVisit;
 use crate::clock::now_ms;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::MirrorResult;
+use crate::mirror::visit::response::local_response;
 use crate::mirror::visit::{SILENT_ORIGIN_TIMEOUT, refuse};
+use crate::reason::Reason;
 use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::route::Release;
+
+const UNLISTED_MESSAGE: &str =
+    "the registry lists no such version for this client, so min_age has no date for it";
 
 impl RuledVisit<'_> {
     /// Returns the answer that the client gets in place of the requested file, or of the document of `version`.
@@ -78,8 +83,8 @@ impl RuledVisit<'_> {
         let patience = if without_page.is_ok() { SILENT_ORIGIN_TIMEOUT } else { Duration::MAX };
         for path in paths.iter().filter(|_| !self.is_dry_run()) {
             match timeout(patience, self.dated_list(path, &[entry])).await {
-                Ok(Ok(dated)) if dated.list.knows(entry) => {
-                    known = Some(dated.list);
+                Ok(Ok(dated)) if dated.knows(entry) => {
+                    known = Some(dated);
                     break;
                 }
                 Ok(Err(answer)) if !is_absent(&answer) => failure = failure.or(Some(*answer)),
@@ -92,8 +97,15 @@ impl RuledVisit<'_> {
             None => without_page.err()?,
         };
         // Clients retry after a failure of the service, and log in after its 401.
-        let failure = failure.filter(|_| known.is_none() && stored_since.is_none());
-        Some(failure.unwrap_or_else(|| refuse(self.client, &refusal.message)))
+        if let Some(failure) = failure.filter(|_| known.is_none() && !self.client.is_offline()) {
+            return Some(failure);
+        }
+        // Every version of npm is on its package's page, unlike a Python file.
+        if known.is_none() && stored_since.is_none() && self.kind == RecordKind::Npm {
+            let absence = self.preset.absence(&self.place.path, UNLISTED_MESSAGE);
+            return Some(Ok(local_response(self.client, self.preset, absence, Reason::OwnAnswer)));
+        }
+        Some(refuse(self.client, &refusal.message))
     }
 
     /// The pages that may list the file, beginning with those that clients have received.
@@ -106,9 +118,16 @@ impl RuledVisit<'_> {
         let route_path = &self.client.route.settings.path;
         let served = served.iter().filter_map(|index| index.page.target.strip_prefix(route_path));
         let mut paths: Vec<_> = served.map(str::to_owned).collect();
-        for lookup in self.preset.lookups(&self.place.path, "") {
-            if !paths.contains(&lookup.path) {
-                paths.push(lookup.path);
+        let lookups = self.preset.lookups(&self.place.path, "").into_iter().map(|it| it.path);
+        // An index in a folder of the origin, such as that of PyTorch, has its files beside or below the project's page.
+        let (folder, _) = self.place.path.rsplit_once('/').unwrap_or_default();
+        let project = &self.subject.repository;
+        let parent = folder.strip_suffix(project).map_or(format!("{folder}/"), str::to_owned);
+        let beside = (self.place.host.is_none() && !folder.is_empty())
+            .then(|| format!("{parent}{project}/"));
+        for path in lookups.chain(beside) {
+            if !paths.contains(&path) {
+                paths.push(path);
             }
         }
         paths

@@ -1,0 +1,59 @@
+//! The rules are read as people write them, and broken ones leave the old ones in force.
+use std::fs;
+
+use super::registry::{Registry, tarball};
+use super::{BOTH, OLD, assert_offers};
+use crate::origins::site::Site;
+
+#[test]
+fn a_list_is_read_as_people_save_it_and_a_broken_one_changes_nothing() {
+    let registry = Registry::start();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("malware.txt");
+    fs::write(&file, "").unwrap();
+    let site = Site::connected(&registry.routes(&format!("deny_file = '{}'", file.display())));
+    let text = "\u{feff}# Today\r\n\r\nother\r\n\tDemo@1.1.0  # MAL-1, steals keys für sich";
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin1: Vec<u8> = text.chars().filter_map(|char| u8::try_from(char).ok()).collect();
+    for saved in [text.as_bytes(), &utf16, &latin1] {
+        for (bytes, expected) in [(&b"\n"[..], BOTH), (saved, OLD)] {
+            fs::write(&file, bytes).unwrap();
+            site.run(&["reload"]);
+            assert_offers(&site, expected);
+        }
+        let refusal = site.get(&format!("/npm{}", tarball("demo", "1.1.0")));
+        assert!(refusal.text().contains("MAL-1, steals keys f"), "{}", refusal.text());
+    }
+    fs::write(&file, "other\n<html>\n").unwrap();
+    for expected in ["malware.txt:2", "cannot be read"] {
+        let reload = site.try_run(&["reload"]);
+        let error = String::from_utf8(reload.stderr).unwrap();
+        assert!(!reload.status.success() && error.contains(expected), "{error}");
+        assert_offers(&site, OLD);
+        fs::remove_file(&file).ok();
+    }
+}
+
+#[test]
+fn a_rule_that_would_do_nothing_or_something_else_is_an_error() {
+    let registry = Registry::start();
+    let site = Site::connected(&registry.routes(""));
+    let docker = format!("[[route]]\nmirror = 'docker'\norigin = '{}'\n", registry.origin.url());
+    for (settings, advice) in [
+        (registry.routes("min_age = 7"), "with a unit"),
+        (registry.routes("deny = 'demo@^1.0.0'"), "one exact version"),
+        (registry.routes("allow = 'demo@1.0.0'"), "without a version"),
+        (docker.clone() + "min_age = '7d'", "npm or pypi"),
+        (docker + "deny = 'alpine:3'", "without a version"),
+    ] {
+        site.edit_settings(|_| settings);
+        let error = String::from_utf8(site.try_run(&["reload"]).stderr).unwrap();
+        assert!(error.contains(advice), "{error}");
+    }
+    let yesterday = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() - 86_400);
+    site.edit_settings(|_| {
+        registry.routes(&format!("min_age = {}", &yesterday.unwrap().to_string()[..10]))
+    });
+    site.run(&["reload"]);
+    assert_offers(&site, OLD);
+}
