@@ -23,7 +23,7 @@ MAX_RECORD_BYTES = 64 << 20
 # The node refuses a longer entry or file.
 MAX_ENTRY_BYTES = 400
 MAX_FILE_BYTES = 128 << 20
-# The node reads this word in a name as a star.
+# The node refuses a list in which a name has this word.
 WILDCARD_WORD = "zq0star0qz"
 
 
