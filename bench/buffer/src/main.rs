@@ -254,18 +254,29 @@ fn arm<C: Contestant + 'static>(contestant: C, size: usize) -> Arm
 where
     C::Held: 'static,
 {
-    (contestant.name(), Box::new(move |pattern| match pattern {
-        Pattern::Single => batches(&contestant, size, 1, false),
-        Pattern::Held(count) => batches(&contestant, size, count, true),
-        Pattern::TwoThreads => two_threads(&contestant, size),
-        Pattern::HandedOver => handed_over(&contestant),
-    }))
+    (
+        contestant.name(),
+        Box::new(move |pattern| match pattern {
+            Pattern::Single => batches(&contestant, size, 1, false),
+            Pattern::Held(count) => batches(&contestant, size, count, true),
+            Pattern::TwoThreads => two_threads(&contestant, size),
+            Pattern::HandedOver => handed_over(&contestant),
+        }),
+    )
 }
 
 fn arms(size: usize) -> Vec<Arm> {
     let layout = Layout::from_size_align(size, 16).expect("a layout");
-    let config = PoolConfig { classes: vec![size], align: 64, max_bytes_held: 256 << 20, max_bytes: 1 << 30, thread_cache: 128, ..PoolConfig::packets() };
-    let object_pool: &'static _ = Box::leak(Box::new(object_pool::Pool::new(256, || Vec::<u8>::with_capacity(size))));
+    let config = PoolConfig {
+        classes: vec![size],
+        align: 64,
+        max_bytes_held: 256 << 20,
+        max_bytes: 1 << 30,
+        thread_cache: 128,
+        ..PoolConfig::packets()
+    };
+    let object_pool: &'static _ =
+        Box::leak(Box::new(object_pool::Pool::new(256, || Vec::<u8>::with_capacity(size))));
     let opool: &'static _ = Box::leak(Box::new(opool::Pool::new(256, Allocator(size))));
     let mut arms = vec![
         arm(Ours(BufferPool::new(config).expect("a pool"), size), size),
@@ -298,7 +309,8 @@ fn apart(size: usize, pattern: usize, arm: usize) -> f64 {
 }
 
 fn main() {
-    let arguments: Vec<usize> = std::env::args().skip(1).filter_map(|text| text.parse().ok()).collect();
+    let arguments: Vec<usize> =
+        std::env::args().skip(1).filter_map(|text| text.parse().ok()).collect();
     if let [size, pattern, arm] = arguments[..] {
         println!("{}", arms(size).swap_remove(arm).1(PATTERNS[pattern].1));
         return;

@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use foyer::{BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCache, HybridCacheBuilder, HybridCachePolicy};
+use foyer::{
+    BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCache, HybridCacheBuilder,
+    HybridCachePolicy,
+};
 use straightway_cache::RawDiskCache;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
@@ -24,8 +27,15 @@ pub enum CacheKind {
 }
 
 impl CacheKind {
-    pub const ALL: [Self; 7] =
-        [Self::ZeroCopy, Self::Regular, Self::FoyerDisk, Self::FoyerMemory, Self::Cacache, Self::CacacheSync, Self::Files];
+    pub const ALL: [Self; 7] = [
+        Self::ZeroCopy,
+        Self::Regular,
+        Self::FoyerDisk,
+        Self::FoyerMemory,
+        Self::Cacache,
+        Self::CacacheSync,
+        Self::Files,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -45,8 +55,12 @@ impl CacheKind {
         match self {
             Self::ZeroCopy => OpenCache::ZeroCopy(open_straightway(folder).await),
             Self::Regular => OpenCache::Regular(open_straightway(folder).await),
-            Self::FoyerDisk => OpenCache::FoyerDisk(open_foyer(folder, 1, HybridCachePolicy::WriteOnInsertion).await),
-            Self::FoyerMemory => OpenCache::FoyerMemory(open_foyer(folder, 4 << 30, HybridCachePolicy::WriteOnEviction).await),
+            Self::FoyerDisk => OpenCache::FoyerDisk(
+                open_foyer(folder, 1, HybridCachePolicy::WriteOnInsertion).await,
+            ),
+            Self::FoyerMemory => OpenCache::FoyerMemory(
+                open_foyer(folder, 4 << 30, HybridCachePolicy::WriteOnEviction).await,
+            ),
             Self::Cacache => OpenCache::Cacache(folder.to_owned()),
             Self::CacacheSync => OpenCache::CacacheSync(folder.to_owned()),
             Self::Files => OpenCache::Files(folder.to_owned()),
@@ -69,23 +83,34 @@ impl OpenCache {
     /// Returns when the object would survive a crash of the process, except for foyer's memory.
     pub async fn store(&self, key: &str, body: Bytes) {
         match self {
-            Self::ZeroCopy(cache) | Self::Regular(cache) => cache.store(key, body).await.expect("stored"),
+            Self::ZeroCopy(cache) | Self::Regular(cache) => {
+                cache.store(key, body).await.expect("stored")
+            }
             Self::FoyerDisk(cache) => {
                 cache.insert(key.to_owned(), body);
                 cache.storage().wait().await;
             }
             Self::FoyerMemory(cache) => drop(cache.insert(key.to_owned(), body)),
-            Self::Cacache(folder) => drop(cacache::write_with_algo(CACACHE_HASH, folder, key, body).await.expect("stored")),
-            Self::CacacheSync(folder) => drop(cacache::write_sync_with_algo(CACACHE_HASH, folder, key, body).expect("stored")),
+            Self::Cacache(folder) => drop(
+                cacache::write_with_algo(CACACHE_HASH, folder, key, body).await.expect("stored"),
+            ),
+            Self::CacacheSync(folder) => drop(
+                cacache::write_sync_with_algo(CACACHE_HASH, folder, key, body).expect("stored"),
+            ),
             Self::Files(folder) => fs::write(folder.join(key), body).expect("stored"),
         }
     }
 
-    pub async fn look_up(&self, key: &str) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+    pub async fn look_up(
+        &self,
+        key: &str,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         Ok(match self {
             Self::ZeroCopy(cache) => cache.lookup_zero_copy(key).await?.ok_or("a miss")?,
             Self::Regular(cache) => cache.lookup(key).await?.ok_or("a miss")?,
-            Self::FoyerDisk(cache) | Self::FoyerMemory(cache) => cache.get(key).await?.ok_or("a miss")?.value().clone(),
+            Self::FoyerDisk(cache) | Self::FoyerMemory(cache) => {
+                cache.get(key).await?.ok_or("a miss")?.value().clone()
+            }
             Self::Cacache(folder) => Bytes::from(cacache::read(folder, key).await?),
             Self::CacacheSync(folder) => Bytes::from(cacache::read_sync(folder, key)?),
             Self::Files(folder) => Bytes::from(fs::read(folder.join(key))?),
@@ -131,7 +156,11 @@ async fn open_straightway(folder: &Path) -> RawDiskCache {
     RawDiskCache::new(folder.join("cache"), 256 << 20, 4096, Duration::ZERO).await.expect("opened")
 }
 
-async fn open_foyer(folder: &Path, memory_bytes: usize, policy: HybridCachePolicy) -> HybridCache<String, Bytes> {
+async fn open_foyer(
+    folder: &Path,
+    memory_bytes: usize,
+    policy: HybridCachePolicy,
+) -> HybridCache<String, Bytes> {
     let device = FsDeviceBuilder::new(folder).with_capacity(1 << 30).build().expect("a device");
     // A block must hold the largest object, and a full queue would drop entries.
     let engine = BlockEngineConfig::new(device)

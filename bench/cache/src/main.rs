@@ -19,7 +19,8 @@ use tokio::task::JoinSet;
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 /// The number of objects in each workload, and their length in bytes.
-const WORKLOADS: [(usize, usize); 5] = [(1000, 4 * KIB), (400, 64 * KIB), (50, MIB), (20, 2 * MIB), (5, 16 * MIB)];
+const WORKLOADS: [(usize, usize); 5] =
+    [(1000, 4 * KIB), (400, 64 * KIB), (50, MIB), (20, 2 * MIB), (5, 16 * MIB)];
 const WARM_ROUNDS: usize = 7;
 const DISK_ROUNDS: usize = 3;
 /// Tasks in the concurrent cases. The runtime has a thread for each core.
@@ -59,10 +60,14 @@ type Samples = BTreeMap<(usize, Case), Vec<f64>>;
 
 #[tokio::main]
 async fn main() {
-    let only_len: Option<usize> = std::env::args().nth(1).map(|len| len.parse().expect("a length in bytes"));
-    for (count, len) in WORKLOADS.into_iter().filter(|(_, len)| only_len.is_none_or(|only| only == *len)) {
+    let only_len: Option<usize> =
+        std::env::args().nth(1).map(|len| len.parse().expect("a length in bytes"));
+    for (count, len) in
+        WORKLOADS.into_iter().filter(|(_, len)| only_len.is_none_or(|only| only == *len))
+    {
         println!("\n{count} objects of {} KiB: microseconds for each, median (range)\n", len / KIB);
-        let objects: Objects = (0..count).map(|number| (format!("key-{number}"), body(number, len))).collect();
+        let objects: Objects =
+            (0..count).map(|number| (format!("key-{number}"), body(number, len))).collect();
         let mut samples = Samples::new();
         measure_reads(&objects, &mut samples).await;
         measure_stores(&objects, &mut samples).await;
@@ -78,23 +83,36 @@ async fn measure_reads(objects: &Objects, samples: &mut Samples) {
     let folder = |number: usize| scratch.path().join(number.to_string());
     let mut caches = BTreeMap::new();
     for (number, contestant) in turns(0) {
-        let cache = filled(contestant, &folder(number), objects).await.cooled(&folder(number)).await;
+        let cache =
+            filled(contestant, &folder(number), objects).await.cooled(&folder(number)).await;
         for (key, body) in objects.iter() {
-            assert!(cache.look_up(key).await.expect("a hit") == *body, "{}: wrong bytes", contestant.name());
+            assert!(
+                cache.look_up(key).await.expect("a hit") == *body,
+                "{}: wrong bytes",
+                contestant.name()
+            );
         }
         caches.insert(number, cache);
     }
     for round in 0..WARM_ROUNDS {
         for (number, _) in turns(round) {
             for case in Case::WARM {
-                samples.entry((number, case)).or_default().push(time(case, &caches[&number], objects, round).await);
+                samples
+                    .entry((number, case))
+                    .or_default()
+                    .push(time(case, &caches[&number], objects, round).await);
             }
         }
     }
     for round in 0..DISK_ROUNDS {
-        for (number, _) in turns(round).filter(|(_, contestant)| *contestant != CacheKind::FoyerMemory) {
+        for (number, _) in
+            turns(round).filter(|(_, contestant)| *contestant != CacheKind::FoyerMemory)
+        {
             let cache = caches.remove(&number).expect("open").cooled(&folder(number)).await;
-            samples.entry((number, Case::ColdRead)).or_default().push(time(Case::ColdRead, &cache, objects, round).await);
+            samples
+                .entry((number, Case::ColdRead))
+                .or_default()
+                .push(time(Case::ColdRead, &cache, objects, round).await);
             caches.insert(number, cache);
         }
     }
@@ -103,11 +121,16 @@ async fn measure_reads(objects: &Objects, samples: &mut Samples) {
 /// Each round stores into a new cache, because cacache would not keep the same bytes twice.
 async fn measure_stores(objects: &Objects, samples: &mut Samples) {
     for round in 0..DISK_ROUNDS {
-        for (number, contestant) in turns(round).filter(|(_, contestant)| *contestant != CacheKind::Regular) {
+        for (number, contestant) in
+            turns(round).filter(|(_, contestant)| *contestant != CacheKind::Regular)
+        {
             for case in [Case::Store, Case::StoreByTasks] {
                 let scratch = bench_servers::folder(1 << 30);
                 let cache = contestant.open(scratch.path()).await;
-                samples.entry((number, case)).or_default().push(time(case, &cache, objects, round).await);
+                samples
+                    .entry((number, case))
+                    .or_default()
+                    .push(time(case, &cache, objects, round).await);
             }
         }
     }
@@ -120,11 +143,17 @@ async fn print_first_passes(objects: &Objects) {
     for round in 0..DISK_ROUNDS {
         let scratch = bench_servers::folder(1 << 30);
         let cache = filled(CacheKind::Regular, scratch.path(), objects).await;
-        let OpenCache::Regular(shared) = cache.clone() else { unreachable!("it was opened as such") };
+        let OpenCache::Regular(shared) = cache.clone() else {
+            unreachable!("it was opened as such")
+        };
         regular.push(time(Case::HandedOut, &cache, objects, round).await);
         zero_copy.push(time(Case::HandedOut, &OpenCache::ZeroCopy(shared), objects, round).await);
     }
-    println!("\nfirst passes: lookup {}, which reads the disk, then lookup_zero_copy {}", summary(&regular), summary(&zero_copy));
+    println!(
+        "\nfirst passes: lookup {}, which reads the disk, then lookup_zero_copy {}",
+        summary(&regular),
+        summary(&zero_copy)
+    );
 }
 
 async fn filled(contestant: CacheKind, folder: &Path, objects: &Objects) -> OpenCache {
@@ -159,7 +188,13 @@ async fn time(case: Case, cache: &OpenCache, objects: &Objects, round: usize) ->
 }
 
 /// Runs a case on the objects whose numbers are in `share`. Returns the start and the end of the pass.
-async fn pass(case: Case, cache: OpenCache, objects: Objects, share: Vec<usize>, mut socket: Option<TcpStream>) -> (Instant, Instant) {
+async fn pass(
+    case: Case,
+    cache: OpenCache,
+    objects: Objects,
+    share: Vec<usize>,
+    mut socket: Option<TcpStream>,
+) -> (Instant, Instant) {
     let begun = Instant::now();
     for (key, body) in share.into_iter().map(|number| &objects[number]) {
         match case {
@@ -177,7 +212,8 @@ async fn pass(case: Case, cache: OpenCache, objects: Objects, share: Vec<usize>,
 /// A connection over loopback to a thread that reads and discards.
 async fn connect() -> TcpStream {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+    let socket =
+        TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
     let mut peer = listener.accept().expect("accepted").0;
     std::thread::spawn(move || {
         let mut buffer = vec![0; 256 * KIB];
@@ -187,12 +223,22 @@ async fn connect() -> TcpStream {
 }
 
 fn print_table(samples: &Samples) {
-    let cases: Vec<Case> = samples.keys().filter(|(number, _)| *number == 0).map(|(_, case)| *case).collect();
-    println!("| contestant | {} |", cases.iter().map(|case| case.name()).collect::<Vec<_>>().join(" | "));
+    let cases: Vec<Case> =
+        samples.keys().filter(|(number, _)| *number == 0).map(|(_, case)| *case).collect();
+    println!(
+        "| contestant | {} |",
+        cases.iter().map(|case| case.name()).collect::<Vec<_>>().join(" | ")
+    );
     println!("|---|{}", "---|".repeat(cases.len()));
     for (number, contestant) in turns(0) {
-        let cell = |case: &Case| samples.get(&(number, *case)).map_or_else(String::new, |rounds| summary(rounds));
-        println!("| {} | {} |", contestant.name(), cases.iter().map(cell).collect::<Vec<_>>().join(" | "));
+        let cell = |case: &Case| {
+            samples.get(&(number, *case)).map_or_else(String::new, |rounds| summary(rounds))
+        };
+        println!(
+            "| {} | {} |",
+            contestant.name(),
+            cases.iter().map(cell).collect::<Vec<_>>().join(" | ")
+        );
     }
 }
 
@@ -206,7 +252,9 @@ fn summary(rounds: &[f64]) -> String {
 
 /// Reads every byte, in the same way as `cargo bench` does.
 fn sum(body: &[u8]) -> u64 {
-    body.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().expect("a word"))).fold(0, u64::wrapping_add)
+    body.chunks_exact(8)
+        .map(|word| u64::from_le_bytes(word.try_into().expect("a word")))
+        .fold(0, u64::wrapping_add)
 }
 
 fn shuffled(count: usize, seed: usize) -> Vec<usize> {

@@ -103,12 +103,22 @@ pub fn put(kv: &mut EtcdClient, number: u64, value: Bytes) -> PendingWrite<'_> {
     Box::pin(async move {
         let request = PutRequest { key: format!("bench/{number:08}").into(), value };
         let answer: PutResponse = call(kv, "/etcdserverpb.KV/Put", request).await?;
-        if answer.header.is_some_and(|header| header.revision > 1) { Ok(()) } else { Err("no revision".to_owned()) }
+        if answer.header.is_some_and(|header| header.revision > 1) {
+            Ok(())
+        } else {
+            Err("no revision".to_owned())
+        }
     })
 }
 
 pub fn install() {
-    let there = |program: &str| Command::new("which").arg(program).stdout(Stdio::null()).status().is_ok_and(|status| status.success());
+    let there = |program: &str| {
+        Command::new("which")
+            .arg(program)
+            .stdout(Stdio::null())
+            .status()
+            .is_ok_and(|status| status.success())
+    };
     if there("etcd") {
         return;
     }
@@ -119,8 +129,11 @@ pub fn install() {
         std::fs::write(policy, "#!/bin/sh\nexit 101\n").expect("root");
         Command::new("chmod").args(["+x", "/usr/sbin/policy-rc.d"]).status().expect("chmod");
     }
-    let apt = |args: &[&str]| Command::new("apt-get").args(args).status().is_ok_and(|status| status.success());
-    let installed = apt(&["update", "-q"]) && apt(&["install", "-y", "-q", "--no-install-recommends", "etcd-server"]);
+    let apt = |args: &[&str]| {
+        Command::new("apt-get").args(args).status().is_ok_and(|status| status.success())
+    };
+    let installed = apt(&["update", "-q"])
+        && apt(&["install", "-y", "-q", "--no-install-recommends", "etcd-server"]);
     if ours {
         std::fs::remove_file(policy).expect("removed");
     }
@@ -130,7 +143,8 @@ pub fn install() {
 /// Starts three members of etcd. The returned target is the leader.
 pub async fn cluster(folder: &Path, share: usize) -> (ServerProcesses, WriteTarget) {
     let ports: Vec<u16> = (0..6).map(|_| free_port()).collect();
-    let peers: Vec<String> = (0..3).map(|n| format!("e{n}=http://127.0.0.1:{}", ports[n + 3])).collect();
+    let peers: Vec<String> =
+        (0..3).map(|n| format!("e{n}=http://127.0.0.1:{}", ports[n + 3])).collect();
     let mut processes = ServerProcesses(Vec::new());
     for n in 0..3 {
         let client = format!("http://127.0.0.1:{}", ports[n]);
@@ -139,7 +153,13 @@ pub async fn cluster(folder: &Path, share: usize) -> (ServerProcesses, WriteTarg
             .args(["--name", &format!("e{n}"), "--log-level", "error", "--logger", "zap"])
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &peers.join(","), "--initial-cluster-state", "new", "--data-dir"])
+            .args([
+                "--initial-cluster",
+                &peers.join(","),
+                "--initial-cluster-state",
+                "new",
+                "--data-dir",
+            ])
             .arg(folder.join(format!("e{n}")))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -153,10 +173,16 @@ pub async fn cluster(folder: &Path, share: usize) -> (ServerProcesses, WriteTarg
         assert!(begun.elapsed() < Duration::from_secs(30), "no leader");
         tokio::time::sleep(Duration::from_millis(100)).await;
         for port in &ports[..3] {
-            let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
+            let endpoint =
+                Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
             let Ok(channel) = endpoint.connect().await else { continue };
-            let status: Result<StatusResponse, _> = call(&mut Grpc::new(channel), "/etcdserverpb.Maintenance/Status", StatusRequest {}).await;
-            if status.is_ok_and(|status| status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader)) {
+            let status: Result<StatusResponse, _> =
+                call(&mut Grpc::new(channel), "/etcdserverpb.Maintenance/Status", StatusRequest {})
+                    .await;
+            if status.is_ok_and(|status| {
+                status.leader != 0
+                    && status.header.is_some_and(|header| header.member_id == status.leader)
+            }) {
                 let mut connections = Vec::new();
                 for _ in 0..CONNECTIONS {
                     connections.push(Grpc::new(endpoint.connect().await.expect("connected")));

@@ -31,9 +31,11 @@ pub async fn run(target: &WriteTarget, clients: usize, size: usize, time: Durati
             many(clients, time, connect, front).await
         }
         WriteTarget::Etcd(connections, share) => {
-            let connect = |n: usize| async move { connections[n / share % connections.len()].clone() };
+            let connect =
+                |n: usize| async move { connections[n / share % connections.len()].clone() };
             let value = bytes::Bytes::from(noise(size));
-            many(clients, time, connect, move |kv, n| etcd::put(kv, n % KEYS as u64, value.clone())).await
+            many(clients, time, connect, move |kv, n| etcd::put(kv, n % KEYS as u64, value.clone()))
+                .await
         }
     }
 }
@@ -56,7 +58,14 @@ async fn http(url: &str, clients: usize, size: usize, time: Duration) -> LoadRes
 
 fn cell(latencies: &Latencies, failed: u64, example: Option<String>) -> LoadResult {
     let at = |percent| latencies.percentile_ns(percent) as f64 / 1e6;
-    LoadResult { done: latencies.count(), failed, p50_ms: at(50.0), p99_ms: at(99.0), example, ..LoadResult::default() }
+    LoadResult {
+        done: latencies.count(),
+        failed,
+        p50_ms: at(50.0),
+        p99_ms: at(99.0),
+        example,
+        ..LoadResult::default()
+    }
 }
 
 /// Runs `clients` tasks. Each calls `ask` in a loop, with its connection from `connect` and a new number for each call.

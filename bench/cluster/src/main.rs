@@ -44,14 +44,23 @@ struct Options {
 
 impl Options {
     fn parse() -> Self {
-        let mut options = Self { seconds: 2.0, rounds: 3, clients: vec![1, 16, 64, 256], only: Vec::new(), share: 16 };
+        let mut options = Self {
+            seconds: 2.0,
+            rounds: 3,
+            clients: vec![1, 16, 64, 256],
+            only: Vec::new(),
+            share: 16,
+        };
         let mut args = std::env::args().skip(1);
         while let Some(flag) = args.next() {
             let value = args.next().expect("a value");
             match flag.as_str() {
                 "--seconds" => options.seconds = value.parse().expect("a number"),
                 "--rounds" => options.rounds = value.parse().expect("a number"),
-                "--clients" => options.clients = value.split(',').map(|n| n.parse().expect("a number")).collect(),
+                "--clients" => {
+                    options.clients =
+                        value.split(',').map(|n| n.parse().expect("a number")).collect()
+                }
                 "--only" => options.only.push(value),
                 "--etcd-clients-a-connection" => options.share = value.parse().expect("a number"),
                 other => panic!("unknown option {other}"),
@@ -77,7 +86,11 @@ fn main() {
     }
     let options = Options::parse();
     etcd::install();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(compare(&options));
 }
 
@@ -127,7 +140,10 @@ async fn compare(options: &Options) {
                 writes.entry((*clients, name)).or_default().push(cell);
             }
         }
-        for name in ["straightway PUT", "straightway alone"].into_iter().filter(|_| options.wants("objects")) {
+        for name in ["straightway PUT", "straightway alone"]
+            .into_iter()
+            .filter(|_| options.wants("objects"))
+        {
             let folder = bench_servers::folder(4 << 30);
             let (processes, target) = start(name, folder.path(), options).await;
             for (size, clients) in OBJECTS {
@@ -140,7 +156,13 @@ async fn compare(options: &Options) {
     report(options, &writes, &objects);
 }
 
-async fn measure(processes: &ServerProcesses, target: &WriteTarget, clients: usize, size: usize, seconds: f64) -> LoadResult {
+async fn measure(
+    processes: &ServerProcesses,
+    target: &WriteTarget,
+    clients: usize,
+    size: usize,
+    seconds: f64,
+) -> LoadResult {
     let warm = Duration::from_secs_f64(seconds / 4.0);
     load::run(target, clients, size, warm).await;
     let before = processes.ticks();
@@ -170,11 +192,19 @@ fn median(cells: &[LoadResult], of: impl Fn(&LoadResult) -> f64) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-fn report(options: &Options, writes: &BTreeMap<(usize, &str), Vec<LoadResult>>, objects: &BTreeMap<(usize, &str), Vec<LoadResult>>) {
-    println!("\n| clients | contestant | writes/s | p50 ms | p99 ms | server CPU us | failed | writes/s, of etcd's |");
+fn report(
+    options: &Options,
+    writes: &BTreeMap<(usize, &str), Vec<LoadResult>>,
+    objects: &BTreeMap<(usize, &str), Vec<LoadResult>>,
+) {
+    println!(
+        "\n| clients | contestant | writes/s | p50 ms | p99 ms | server CPU us | failed | writes/s, of etcd's |"
+    );
     println!("|---|---|---|---|---|---|---|---|");
     for clients in &options.clients {
-        let etcd = writes.get(&(*clients, "etcd put")).map_or(f64::NAN, |cells| median(cells, |cell| cell.rate));
+        let etcd = writes
+            .get(&(*clients, "etcd put"))
+            .map_or(f64::NAN, |cells| median(cells, |cell| cell.rate));
         for name in CONTESTANTS {
             let Some(cells) = writes.get(&(*clients, name)) else { continue };
             let rate = median(cells, |cell| cell.rate);
@@ -191,7 +221,9 @@ fn report(options: &Options, writes: &BTreeMap<(usize, &str), Vec<LoadResult>>, 
     println!("\n| object | clients | where | MB/s | p50 ms | p99 ms | server CPU ms | failed |");
     println!("|---|---|---|---|---|---|---|---|");
     for (size, clients) in OBJECTS {
-        for (name, label) in [("straightway PUT", "three nodes, three copies"), ("straightway alone", "one node")] {
+        for (name, label) in
+            [("straightway PUT", "three nodes, three copies"), ("straightway alone", "one node")]
+        {
             let Some(cells) = objects.get(&(size, name)) else { continue };
             println!(
                 "| {} MiB | {clients} | {label} | {:.0} | {:.1} | {:.1} | {:.1} | {} |",

@@ -20,7 +20,11 @@ pub fn run() {
     let mut args = std::env::args().skip(2);
     let folder = args.next().expect("a folder");
     let ticket = args.next();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(async move {
         let config = ClusterConfig {
             data_dir: folder.into(),
@@ -38,10 +42,15 @@ pub fn run() {
             log_entries: 10_000,
             compress: None,
         };
-        let cluster = Cluster::start(config, Arc::new(MemoryStore::new()), Arc::new(NoObserver)).await.expect("a member");
+        let cluster = Cluster::start(config, Arc::new(MemoryStore::new()), Arc::new(NoObserver))
+            .await
+            .expect("a member");
         if ticket.is_none() {
             assert!(cluster.ready(Duration::from_secs(10)).await, "ready");
-            println!("ticket {}", cluster.ticket(Duration::from_secs(60), JoinRole::Voter).await.expect("a ticket"));
+            println!(
+                "ticket {}",
+                cluster.ticket(Duration::from_secs(60), JoinRole::Voter).await.expect("a ticket")
+            );
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         println!("front {}", listener.local_addr().expect("an address"));
@@ -49,7 +58,8 @@ pub fn run() {
         tokio::spawn(async move {
             loop {
                 let status = watched.status();
-                let voters = status.members.iter().filter(|member| member.role != "learner").count();
+                let voters =
+                    status.members.iter().filter(|member| member.role != "learner").count();
                 if voters == 3 && status.leader == Some(status.node) {
                     println!("leads three");
                     return;

@@ -14,7 +14,17 @@ fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
     let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
     let binary = std::env::var("STRAIGHTWAY").unwrap_or_else(|_| built.to_owned());
     let mut child = Command::new(binary)
-        .args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--size", "1GiB", "--node-name", name])
+        .args([
+            "serve",
+            "--listen",
+            "127.0.0.1:0",
+            "--admin",
+            "127.0.0.1:0",
+            "--size",
+            "1GiB",
+            "--node-name",
+            name,
+        ])
         .arg("--cache")
         .arg(folder.join(format!("{name}.cache")))
         .args(how)
@@ -27,7 +37,8 @@ fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
     let mut data = String::new();
     let mut admin = String::new();
     while let Some(Ok(line)) = lines.next() {
-        let url = || line.split_whitespace().find(|word| word.starts_with("http://")).unwrap_or_default();
+        let url =
+            || line.split_whitespace().find(|word| word.starts_with("http://")).unwrap_or_default();
         let url = || url().trim_end_matches('/').to_owned();
         match line.as_str() {
             "READY" => break,
@@ -42,7 +53,8 @@ fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
 
 async fn ask(admin: &str, method: Method, path: &str) -> io::Result<serde_json::Value> {
     let client = Client::new(admin, None, None).expect("a URL");
-    let reply = client.send(method, path, HeaderMap::new(), None).await.map_err(io::Error::other)?;
+    let reply =
+        client.send(method, path, HeaderMap::new(), None).await.map_err(io::Error::other)?;
     serde_json::from_str(&reply.text(1 << 20).await).map_err(io::Error::other)
 }
 
@@ -59,10 +71,14 @@ pub async fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
     for n in 1..3 {
         let binary = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
         let binary = std::env::var("STRAIGHTWAY").unwrap_or_else(|_| binary.to_owned());
-        let output = Command::new(binary).args(["--admin-url", &admin, "cluster", "ticket", "--json"]).output().expect("a ticket");
+        let output = Command::new(binary)
+            .args(["--admin-url", &admin, "cluster", "ticket", "--json"])
+            .output()
+            .expect("a ticket");
         let output: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
         let ticket = output["ticket"].as_str().expect("a ticket");
-        let (child, data, admin) = serve(folder, &format!("n{n}"), &["--join", ticket, "--copies", "3"]);
+        let (child, data, admin) =
+            serve(folder, &format!("n{n}"), &["--join", ticket, "--copies", "3"]);
         processes.0.push(child);
         nodes.push((data, admin));
     }
@@ -71,7 +87,9 @@ pub async fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
         assert!(begun.elapsed() < Duration::from_secs(60), "no cluster of three");
         for (data, admin) in &nodes {
             let Ok(status) = ask(admin, Method::GET, "/api/cluster").await else { continue };
-            let voters = status["members"].as_array().map_or(0, |members| members.iter().filter(|member| member["role"] != "learner").count());
+            let voters = status["members"].as_array().map_or(0, |members| {
+                members.iter().filter(|member| member["role"] != "learner").count()
+            });
             if voters == 3 && status["leader"].is_u64() && status["leader"] == status["node"] {
                 return (processes, WriteTarget::Http(data.clone()));
             }

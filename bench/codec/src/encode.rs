@@ -16,13 +16,25 @@ pub const COUNTED: &str = "counted-encode";
 type Visit<'a> = &'a mut dyn FnMut(&str, usize, &mut [TimedOperation<'_>; 4]);
 
 pub fn compare() {
-    let counts = instructions::of_run(COUNTED).inspect_err(|error| eprintln!("instructions are not counted: {error}")).unwrap_or_default();
+    let counts = instructions::of_run(COUNTED)
+        .inspect_err(|error| eprintln!("instructions are not counted: {error}"))
+        .unwrap_or_default();
     let mut counts = counts.as_chunks().0.iter();
-    println!("\n| message | bytes | encode ns | compat ns | rkyv ns | serde_json ns | serde_json, of encode | of compat | instructions of encode, of rkyv's | of compat |\n|---|---|---|---|---|---|---|---|---|---|");
+    println!(
+        "\n| message | bytes | encode ns | compat ns | rkyv ns | serde_json ns | serde_json, of encode | of compat | instructions of encode, of rkyv's | of compat |\n|---|---|---|---|---|---|---|---|---|---|"
+    );
     visit_all(&mut |name, len, acts| {
-        let [pooled, vector, bare, json] = medians(acts)[..] else { unreachable!("four contestants") };
-        let shares = counts.next().map_or("- | -".into(), |[pooled, vector, bare]| format!("{:.2} | {:.2}", pooled / bare, vector / bare));
-        println!("| {name} | {len} | {pooled:.0} | {vector:.0} | {bare:.0} | {json:.0} | {:.1} | {:.1} | {shares} |", json / pooled, json / vector);
+        let [pooled, vector, bare, json] = medians(acts)[..] else {
+            unreachable!("four contestants")
+        };
+        let shares = counts.next().map_or("- | -".into(), |[pooled, vector, bare]| {
+            format!("{:.2} | {:.2}", pooled / bare, vector / bare)
+        });
+        println!(
+            "| {name} | {len} | {pooled:.0} | {vector:.0} | {bare:.0} | {json:.0} | {:.1} | {:.1} | {shares} |",
+            json / pooled,
+            json / vector
+        );
     });
 }
 
@@ -43,14 +55,22 @@ fn visit_sizes<T: Payload>(visit: Visit<'_>) {
     for len in SIZES {
         let value = T::of_len(len);
         let pooled = || RkyvCodec.encode(black_box(&value), &pool).expect("encoded");
-        let vector = || compat::Codec::encode(&compat::RkyvCodec::new(), black_box(&value)).expect("encoded");
+        let vector = || {
+            compat::Codec::encode(&compat::RkyvCodec::new(), black_box(&value)).expect("encoded")
+        };
         let bare = || rkyv::to_bytes::<Failure>(black_box(&value)).expect("encoded");
         assert!(pooled()[..] == bare()[..] && vector()[..] == bare()[..]);
-        visit(T::NAME, len, &mut [
-            Box::new(|| drop(black_box(pooled()))),
-            Box::new(|| drop(black_box(vector()))),
-            Box::new(|| drop(black_box(bare()))),
-            Box::new(|| drop(black_box(serde_json::to_vec(black_box(&value)).expect("encoded")))),
-        ]);
+        visit(
+            T::NAME,
+            len,
+            &mut [
+                Box::new(|| drop(black_box(pooled()))),
+                Box::new(|| drop(black_box(vector()))),
+                Box::new(|| drop(black_box(bare()))),
+                Box::new(|| {
+                    drop(black_box(serde_json::to_vec(black_box(&value)).expect("encoded")))
+                }),
+            ],
+        );
     }
 }

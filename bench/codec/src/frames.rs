@@ -7,7 +7,9 @@ use std::task::{Context, Poll, Waker};
 use fastwebsockets::{Frame, Payload, WebSocket};
 use straightway_buffer::{BufferPool, PoolConfig};
 use straightway_codec::HEADROOM;
-use straightway_codec::ws::{FrameReader, Incoming, Limits, Opcode, Role, frame_head, mask, put_head};
+use straightway_codec::ws::{
+    FrameReader, Incoming, Limits, Opcode, Role, frame_head, mask, put_head,
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::timing::medians;
@@ -30,7 +32,11 @@ impl Socket {
         let mut frame = [&head[head.len() - head_len..], &key, payload].concat();
         frame[1] |= 0x80;
         mask(&mut frame[head_len + key.len()..], key, 0);
-        Self { inbound: frame.repeat((READ_BYTES / frame.len()).max(1)), position: 0, outbound: Vec::new() }
+        Self {
+            inbound: frame.repeat((READ_BYTES / frame.len()).max(1)),
+            position: 0,
+            outbound: Vec::new(),
+        }
     }
 
     fn receive(&mut self, room: usize) -> &[u8] {
@@ -47,18 +53,30 @@ impl Socket {
 }
 
 impl AsyncRead for Socket {
-    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         into.put_slice(self.get_mut().receive(into.remaining()));
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Poll::Ready(Ok(self.get_mut().send(&[IoSlice::new(bytes)])))
     }
 
-    fn poll_write_vectored(self: Pin<&mut Self>, _: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Poll::Ready(Ok(self.get_mut().send(pieces)))
     }
 
@@ -91,7 +109,8 @@ impl Connection {
                 self.received[..bytes.len()].copy_from_slice(bytes);
                 self.unread = 0..bytes.len();
             }
-            let (taken, incoming) = self.reader.read(&mut self.received[self.unread.clone()]).expect("sound");
+            let (taken, incoming) =
+                self.reader.read(&mut self.received[self.unread.clone()]).expect("sound");
             self.unread.start += taken;
             if let Some(Incoming::Binary(payload)) = incoming {
                 return look(payload);
@@ -108,29 +127,51 @@ fn ready<F: Future>(future: F) -> F::Output {
 }
 
 pub fn compare() {
-    println!("\n| frame | read ns | fastwebsockets | write ns | fastwebsockets |\n|---|---|---|---|---|");
+    println!(
+        "\n| frame | read ns | fastwebsockets | write ns | fastwebsockets |\n|---|---|---|---|---|"
+    );
     let pool = BufferPool::new(PoolConfig::tiered()).expect("a pool");
     for len in [100, 20_480, 1 << 20] {
         let payload: Vec<u8> = (0..=u8::MAX).cycle().take(len).collect();
         let mut socket = Socket::new(&payload);
-        let reader = FrameReader::new(Role::Server, Limits { max_message: 2 << 20, max_fragments: 1 }, false);
-        let mut connection = Connection { socket: socket.clone(), reader, received: vec![0; READ_BYTES], unread: 0..0 };
-        let [mut rival_reader, mut rival_writer] = [(); 2].map(|()| WebSocket::after_handshake(socket.clone(), fastwebsockets::Role::Server));
+        let reader = FrameReader::new(
+            Role::Server,
+            Limits { max_message: 2 << 20, max_fragments: 1 },
+            false,
+        );
+        let mut connection = Connection {
+            socket: socket.clone(),
+            reader,
+            received: vec![0; READ_BYTES],
+            unread: 0..0,
+        };
+        let [mut rival_reader, mut rival_writer] = [(); 2]
+            .map(|()| WebSocket::after_handshake(socket.clone(), fastwebsockets::Role::Server));
         assert!(connection.read(|read| read == payload));
         assert!(ready(rival_reader.read_frame()).expect("sound").payload[..] == payload);
         let mut message = pool.acquire(HEADROOM + len).expect("a buffer");
         message.as_mut_capacity()[HEADROOM..][..len].copy_from_slice(&payload);
         let times = medians(&mut [
-            Box::new(|| connection.read(|read| { black_box(read); })),
+            Box::new(|| {
+                connection.read(|read| {
+                    black_box(read);
+                })
+            }),
             Box::new(|| drop(black_box(ready(rival_reader.read_frame()).expect("sound")))),
             Box::new(|| {
                 message.set_headroom(HEADROOM).and_then(|()| message.set_len(len)).expect("room");
                 put_head(&mut message, Opcode::Binary).expect("room");
                 socket.send(&[IoSlice::new(&message)]);
             }),
-            Box::new(|| ready(rival_writer.write_frame(Frame::binary(Payload::Borrowed(&payload)))).expect("written")),
+            Box::new(|| {
+                ready(rival_writer.write_frame(Frame::binary(Payload::Borrowed(&payload))))
+                    .expect("written")
+            }),
         ]);
         assert!(socket.outbound == rival_writer.into_inner().outbound);
-        println!("| {len} | {:.0} | {:.0} | {:.0} | {:.0} |", times[0], times[1], times[2], times[3]);
+        println!(
+            "| {len} | {:.0} | {:.0} | {:.0} | {:.0} |",
+            times[0], times[1], times[2], times[3]
+        );
     }
 }

@@ -31,10 +31,17 @@ pub fn of_run(argument: &str) -> io::Result<Vec<f64>> {
         .arg(argument)
         .current_dir(&folder)
         .output();
-    let counted_parts = (2..).step_by(2).map_while(|part| fs::read_to_string(folder.join(format!("part.{part}"))).ok());
-    let total = |part: String| part.lines().find_map(|line| line.strip_prefix("summary: ")?.parse::<f64>().ok());
-    let counts: Option<Vec<f64>> = counted_parts.map(|part| Some(total(part)? / f64::from(CALLS))).collect();
+    let counted_parts = (2..)
+        .step_by(2)
+        .map_while(|part| fs::read_to_string(folder.join(format!("part.{part}"))).ok());
+    let total = |part: String| {
+        part.lines().find_map(|line| line.strip_prefix("summary: ")?.parse::<f64>().ok())
+    };
+    let counts: Option<Vec<f64>> =
+        counted_parts.map(|part| Some(total(part)? / f64::from(CALLS))).collect();
     fs::remove_dir_all(&folder)?;
     let status = run?.status;
-    counts.filter(|_| status.success()).ok_or_else(|| io::Error::other(format!("callgrind gave no counts ({status})")))
+    counts
+        .filter(|_| status.success())
+        .ok_or_else(|| io::Error::other(format!("callgrind gave no counts ({status})")))
 }

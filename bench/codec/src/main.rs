@@ -73,13 +73,16 @@ fn event(payload: usize) -> Event {
 }
 
 /// A contestant's name, its encoded length in bytes, and its operations to encode, read and rebuild the event.
-type Contestant<'a> = (&'static str, usize, TimedOperation<'a>, TimedOperation<'a>, TimedOperation<'a>);
+type Contestant<'a> =
+    (&'static str, usize, TimedOperation<'a>, TimedOperation<'a>, TimedOperation<'a>);
 
 fn main() {
     if std::env::args().any(|argument| argument == encode::COUNTED) {
         return encode::counted();
     }
-    println!("| payload | codec | bytes | encode ns | read 3 fields ns | rebuild ns | encode, of ours | read, of ours |\n|---|---|---|---|---|---|---|---|");
+    println!(
+        "| payload | codec | bytes | encode ns | read 3 fields ns | rebuild ns | encode, of ours | read, of ours |\n|---|---|---|---|---|---|---|---|"
+    );
     for payload in [200, 2048, 20_480, 1 << 20] {
         compare(payload);
     }
@@ -136,56 +139,114 @@ fn compare(payload: usize) {
     assert_eq!(&rkyv::from_bytes::<Event, Failure>(archive).expect("sound"), value);
     let contestants: Vec<Contestant<'_>> = vec![
         (
-            "rkyv (straightway)", archive.len(),
-            Box::new(|| { buffer.clear(); black_box(RkyvCodec.encode_into(black_box(value), &mut buffer).expect("fits")); }),
+            "rkyv (straightway)",
+            archive.len(),
+            Box::new(|| {
+                buffer.clear();
+                black_box(RkyvCodec.encode_into(black_box(value), &mut buffer).expect("fits"));
+            }),
             Box::new(|| {
                 let seen = Codec::<Event>::access(&RkyvCodec, black_box(archive)).expect("sound");
                 black_box((seen.key.len(), seen.len.to_native(), seen.tags.len()));
             }),
-            Box::new(|| { black_box(Codec::<Event>::decode(&RkyvCodec, black_box(archive)).expect("sound")); }),
+            Box::new(|| {
+                black_box(Codec::<Event>::decode(&RkyvCodec, black_box(archive)).expect("sound"));
+            }),
         ),
         (
-            "rkyv (bare)", archive.len(),
-            Box::new(|| { bare.clear(); black_box(rkyv::api::high::to_bytes_in::<_, Failure>(black_box(value), &mut bare).expect("encoded")); }),
+            "rkyv (bare)",
+            archive.len(),
             Box::new(|| {
-                let seen = rkyv::api::low::access::<ArchivedEvent, Failure>(black_box(archive)).expect("sound");
+                bare.clear();
+                black_box(
+                    rkyv::api::high::to_bytes_in::<_, Failure>(black_box(value), &mut bare)
+                        .expect("encoded"),
+                );
+            }),
+            Box::new(|| {
+                let seen = rkyv::api::low::access::<ArchivedEvent, Failure>(black_box(archive))
+                    .expect("sound");
                 black_box((seen.key.len(), seen.len.to_native(), seen.tags.len()));
             }),
-            Box::new(|| { black_box(rkyv::from_bytes::<Event, Failure>(black_box(archive)).expect("sound")); }),
+            Box::new(|| {
+                black_box(rkyv::from_bytes::<Event, Failure>(black_box(archive)).expect("sound"));
+            }),
         ),
         (
-            "serde_json", json.len(),
-            Box::new(|| { text.clear(); serde_json::to_writer(&mut text, black_box(value)).expect("encoded"); black_box(&text); }),
-            Box::new(|| { let seen: Event = serde_json::from_slice(black_box(json)).expect("sound"); black_box((seen.key.len(), seen.len, seen.tags.len())); }),
-            Box::new(|| { black_box(serde_json::from_slice::<Event>(black_box(json)).expect("sound")); }),
+            "serde_json",
+            json.len(),
+            Box::new(|| {
+                text.clear();
+                serde_json::to_writer(&mut text, black_box(value)).expect("encoded");
+                black_box(&text);
+            }),
+            Box::new(|| {
+                let seen: Event = serde_json::from_slice(black_box(json)).expect("sound");
+                black_box((seen.key.len(), seen.len, seen.tags.len()));
+            }),
+            Box::new(|| {
+                black_box(serde_json::from_slice::<Event>(black_box(json)).expect("sound"));
+            }),
         ),
         (
-            "sonic-rs", json.len(),
-            Box::new(|| { sonic.clear(); sonic_rs::to_writer(&mut sonic, black_box(value)).expect("encoded"); black_box(&sonic); }),
-            Box::new(|| { let seen: Event = sonic_rs::from_slice(black_box(json)).expect("sound"); black_box((seen.key.len(), seen.len, seen.tags.len())); }),
-            Box::new(|| { black_box(sonic_rs::from_slice::<Event>(black_box(json)).expect("sound")); }),
+            "sonic-rs",
+            json.len(),
+            Box::new(|| {
+                sonic.clear();
+                sonic_rs::to_writer(&mut sonic, black_box(value)).expect("encoded");
+                black_box(&sonic);
+            }),
+            Box::new(|| {
+                let seen: Event = sonic_rs::from_slice(black_box(json)).expect("sound");
+                black_box((seen.key.len(), seen.len, seen.tags.len()));
+            }),
+            Box::new(|| {
+                black_box(sonic_rs::from_slice::<Event>(black_box(json)).expect("sound"));
+            }),
         ),
         (
-            "postcard", packed.len(),
-            Box::new(|| { black_box(postcard::to_slice(black_box(plain), &mut card).expect("fits")); }),
-            Box::new(|| { let seen: PlainEvent = postcard::from_bytes(black_box(packed)).expect("sound"); black_box((seen.key.len(), seen.len, seen.tags.len())); }),
-            Box::new(|| { black_box(postcard::from_bytes::<PlainEvent>(black_box(packed)).expect("sound")); }),
+            "postcard",
+            packed.len(),
+            Box::new(|| {
+                black_box(postcard::to_slice(black_box(plain), &mut card).expect("fits"));
+            }),
+            Box::new(|| {
+                let seen: PlainEvent = postcard::from_bytes(black_box(packed)).expect("sound");
+                black_box((seen.key.len(), seen.len, seen.tags.len()));
+            }),
+            Box::new(|| {
+                black_box(postcard::from_bytes::<PlainEvent>(black_box(packed)).expect("sound"));
+            }),
         ),
         (
-            "prost", wire.len(),
-            Box::new(|| { prost_out.clear(); black_box(proto).encode(&mut prost_out).expect("fits"); black_box(&prost_out); }),
-            Box::new(|| { let seen = ProtoEvent::decode(black_box(&wire[..]).chunk()).expect("sound"); black_box((seen.key.len(), seen.len, seen.tags.len())); }),
-            Box::new(|| { black_box(ProtoEvent::decode(black_box(&wire[..])).expect("sound")); }),
+            "prost",
+            wire.len(),
+            Box::new(|| {
+                prost_out.clear();
+                black_box(proto).encode(&mut prost_out).expect("fits");
+                black_box(&prost_out);
+            }),
+            Box::new(|| {
+                let seen = ProtoEvent::decode(black_box(&wire[..]).chunk()).expect("sound");
+                black_box((seen.key.len(), seen.len, seen.tags.len()));
+            }),
+            Box::new(|| {
+                black_box(ProtoEvent::decode(black_box(&wire[..])).expect("sound"));
+            }),
         ),
     ];
     let rows: Vec<_> = contestants.iter().map(|(name, bytes, ..)| (*name, *bytes)).collect();
-    let mut acts: Vec<_> = contestants.into_iter().flat_map(|(_, _, encode, read, rebuild)| [encode, read, rebuild]).collect();
+    let mut acts: Vec<_> = contestants
+        .into_iter()
+        .flat_map(|(_, _, encode, read, rebuild)| [encode, read, rebuild])
+        .collect();
     let times = medians(&mut acts);
     let ours = &times[..3];
     for ((name, bytes), [encode, read, rebuild]) in rows.iter().zip(times.as_chunks().0) {
         println!(
             "| {payload} | {name} | {bytes} | {encode:.0} | {read:.0} | {rebuild:.0} | {:.1} | {:.1} |",
-            encode / ours[0], read / ours[1]
+            encode / ours[0],
+            read / ours[1]
         );
     }
 }
@@ -195,11 +256,18 @@ fn optimizer() {
     println!("\n| optimizer | ns a message | of off |\n|---|---|---|");
     let value = event(200);
     let encoders = [OptimizerMode::Off, OptimizerMode::Observe, OptimizerMode::On].map(|mode| {
-        (mode, Encoder::new(Arc::new(SerializationOptimizer::new(mode)), 1 << 20).expect("an encoder"))
+        (
+            mode,
+            Encoder::new(Arc::new(SerializationOptimizer::new(mode)), 1 << 20).expect("an encoder"),
+        )
     });
     let value = &value;
     let medians = medians(&mut encoders.each_ref().map(|(_, encoder)| -> TimedOperation<'_> {
-        Box::new(move || drop(black_box(encoder.encode(Stamp::default(), black_box(value)).expect("encoded").share())))
+        Box::new(move || {
+            drop(black_box(
+                encoder.encode(Stamp::default(), black_box(value)).expect("encoded").share(),
+            ))
+        })
     }));
     for ((mode, _), ns) in encoders.iter().zip(&medians) {
         println!("| {mode:?} | {ns:.1} | {:.3} |", ns / medians[0]);

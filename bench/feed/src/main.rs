@@ -47,10 +47,17 @@ fn built_in_server(name: &'static str) -> impl Fn(u16) -> Option<Command> {
 
 fn script(runtime: &str, file: &str, port: u16) -> Option<Command> {
     let folder = std::env::var("BENCH_JS").ok()?;
-    let program = if runtime == "bun" { format!("{folder}/node_modules/.bin/bun") } else { runtime.to_owned() };
+    let program = if runtime == "bun" {
+        format!("{folder}/node_modules/.bin/bun")
+    } else {
+        runtime.to_owned()
+    };
     let mut command = Command::new(program);
     let here = concat!(env!("CARGO_MANIFEST_DIR"), "/js");
-    command.arg(format!("{here}/{file}")).arg(port.to_string()).env("NODE_PATH", format!("{folder}/node_modules"));
+    command
+        .arg(format!("{here}/{file}"))
+        .arg(port.to_string())
+        .env("NODE_PATH", format!("{folder}/node_modules"));
     Some(command)
 }
 
@@ -80,7 +87,9 @@ fn compare() {
         Case { clients: 9000, events: 30, burst: 1, gap_us: 250_000 },
         Case { clients: 9000, events: 300, burst: 10, gap_us: 300_000 },
     ];
-    println!("| subscribers | burst | server | µs CPU a delivery (user + system) | last subscriber p50 / p99 ms | KiB an idle subscriber |\n|---|---|---|---|---|---|");
+    println!(
+        "| subscribers | burst | server | µs CPU a delivery (user + system) | last subscriber p50 / p99 ms | KiB an idle subscriber |\n|---|---|---|---|---|---|"
+    );
     for case in &cases {
         let mut rows: HashMap<&str, Vec<Row>> = HashMap::new();
         for round in 0..rounds {
@@ -88,7 +97,9 @@ fn compare() {
                 let contestant = &CONTESTANTS[(n + round) % CONTESTANTS.len()];
                 match run(contestant, case) {
                     Ok(row) => rows.entry(contestant.name).or_default().push(row),
-                    Err(error) => eprintln!("{} {}x{}: {error}", contestant.name, case.clients, case.burst),
+                    Err(error) => {
+                        eprintln!("{} {}x{}: {error}", contestant.name, case.clients, case.burst)
+                    }
                 }
             }
         }
@@ -101,9 +112,15 @@ fn compare() {
             };
             println!(
                 "| {} | {} | {} | {:.2} ({:.2} + {:.2}) | {:.1} / {:.1} | {:.1} |",
-                case.clients, case.burst, contestant.name,
-                median(|r| r.user + r.system), median(|r| r.user), median(|r| r.system),
-                median(|r| r.p50_ms), median(|r| r.p99_ms), median(|r| r.kib_idle),
+                case.clients,
+                case.burst,
+                contestant.name,
+                median(|r| r.user + r.system),
+                median(|r| r.user),
+                median(|r| r.system),
+                median(|r| r.p50_ms),
+                median(|r| r.p99_ms),
+                median(|r| r.kib_idle),
             );
         }
     }
@@ -147,7 +164,10 @@ impl Server {
 }
 
 fn run(contestant: &Contestant, case: &Case) -> Result<Row, String> {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).map_err(|e| e.to_string())?.port();
+    let port = TcpListener::bind("127.0.0.1:0")
+        .and_then(|l| l.local_addr())
+        .map_err(|e| e.to_string())?
+        .port();
     let mut command = (contestant.command)(port).ok_or("set BENCH_JS")?;
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut child = child.map_err(|e| e.to_string())?;
@@ -180,13 +200,16 @@ fn run(contestant: &Contestant, case: &Case) -> Result<Row, String> {
     let stdin = server.child.stdin.as_mut().ok_or("no input")?;
     stdin.write_all(ask.as_bytes()).and_then(|()| stdin.flush()).map_err(|e| e.to_string())?;
     let seconds = events as f64 / burst as f64 * gap_us as f64 / 1e6;
-    let (got, mut delays) = drain(&mut sockets, Duration::from_secs_f64(seconds * 3.0 + 30.0), clients * events)?;
+    let (got, mut delays) =
+        drain(&mut sockets, Duration::from_secs_f64(seconds * 3.0 + 30.0), clients * events)?;
     let [_, _, user, system] = server.answer()?;
     if got < clients * events {
         return Err(format!("{got} of {} came", clients * events));
     }
     delays.sort_unstable();
-    let at = |q: f64| delays.get(((delays.len() - 1) as f64 * q) as usize).copied().unwrap_or(0) as f64 / 1000.0;
+    let at = |q: f64| {
+        delays.get(((delays.len() - 1) as f64 * q) as usize).copied().unwrap_or(0) as f64 / 1000.0
+    };
     let deliveries = (clients * events) as f64;
     Ok(Row {
         user: user as f64 / deliveries,
@@ -214,7 +237,11 @@ fn subscribe(port: u16) -> std::io::Result<TcpStream> {
 }
 
 /// Receives on all sockets. Returns the number of events and the delays at the last subscriber, in µs.
-fn drain(sockets: &mut [TcpStream], patience: Duration, wanted: usize) -> Result<(usize, Vec<u64>), String> {
+fn drain(
+    sockets: &mut [TcpStream],
+    patience: Duration,
+    wanted: usize,
+) -> Result<(usize, Vec<u64>), String> {
     // SAFETY: plain system calls on descriptors and buffers that live here.
     unsafe {
         let epoll = libc::epoll_create1(0);
@@ -244,7 +271,12 @@ fn drain(sockets: &mut [TcpStream], patience: Duration, wanted: usize) -> Result
             for event in &events[..ready as usize] {
                 let index = event.u64 as usize;
                 let flags = if index == last { 0 } else { libc::MSG_TRUNC };
-                let read = libc::recv(sockets[index].as_raw_fd(), sink.as_mut_ptr().cast(), sink.len(), flags);
+                let read = libc::recv(
+                    sockets[index].as_raw_fd(),
+                    sink.as_mut_ptr().cast(),
+                    sink.len(),
+                    flags,
+                );
                 if read <= 0 {
                     continue;
                 }
@@ -258,8 +290,10 @@ fn drain(sockets: &mut [TcpStream], patience: Duration, wanted: usize) -> Result
                         }
                         frame = Some(len);
                         // Ours begins with a header whose time stands at 24, the rivals' with the time.
-                        let at = if looked_at[head..].starts_with(b"SW") { head + 24 } else { head };
-                        let sent = u64::from_le_bytes(looked_at[at..at + 8].try_into().expect("eight"));
+                        let at =
+                            if looked_at[head..].starts_with(b"SW") { head + 24 } else { head };
+                        let sent =
+                            u64::from_le_bytes(looked_at[at..at + 8].try_into().expect("eight"));
                         delays.push(now.saturating_sub(sent));
                         looked_at.drain(..len);
                     }
@@ -356,7 +390,9 @@ fn ours(port: u16) {
     use straightway::codec::{Agreed, Encoding, OptimizerMode};
     use straightway::feed::{Feed, FeedLimits, Subscriber};
     let limits = FeedLimits { max_subscribers: 20_000, ..FeedLimits::default() };
-    let feed = std::sync::Arc::new(Feed::start("bench".into(), limits, OptimizerMode::On).expect("started"));
+    let feed = std::sync::Arc::new(
+        Feed::start("bench".into(), limits, OptimizerMode::On).expect("started"),
+    );
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("bound");
     let accepting = feed.clone();
     std::thread::spawn(move || {
@@ -369,14 +405,19 @@ fn ours(port: u16) {
                 head.push(byte[0]);
             }
             let accept = accept_key("dGhlIHNhbXBsZSBub25jZQ==");
-            let answer = format!("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: {accept}\r\n\r\n");
+            let answer = format!(
+                "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: {accept}\r\n\r\n"
+            );
             stream.write_all(answer.as_bytes()).expect("written");
             let wanted = Subscribe { kinds: vec!["stored".into()], ..Subscribe::default() };
             let reserved = accepting.reserve(&wanted, None).expect("sound").expect("room");
             // The hello would be one more message to count.
             let agreed = Agreed { subprotocol: None, encoding: Encoding::Json, zstd: false };
             let agreed = Agreed { encoding: Encoding::Rkyv, ..agreed };
-            accepting.join(reserved, Subscriber { stream, unread: bytes::Bytes::new(), agreed, deflate: false, wanted });
+            accepting.join(
+                reserved,
+                Subscriber { stream, unread: bytes::Bytes::new(), agreed, deflate: false, wanted },
+            );
         }
     });
     // With header and archive around it, a kilobyte in all.
@@ -416,8 +457,12 @@ fn tungstenite(port: u16) {
                 let mut events = sender.subscribe();
                 tokio::spawn(async move {
                     stream.set_nodelay(true).expect("set");
-                    let config = WebSocketConfig::default().read_buffer_size(4096).write_buffer_size(16 * 1024);
-                    let socket = tokio_tungstenite::accept_async_with_config(stream, Some(config)).await.expect("upgraded");
+                    let config = WebSocketConfig::default()
+                        .read_buffer_size(4096)
+                        .write_buffer_size(16 * 1024);
+                    let socket = tokio_tungstenite::accept_async_with_config(stream, Some(config))
+                        .await
+                        .expect("upgraded");
                     clients.fetch_add(1, Ordering::Relaxed);
                     let (mut sink, mut incoming) = socket.split();
                     tokio::spawn(async move { while incoming.next().await.is_some() {} });
@@ -439,7 +484,10 @@ fn tungstenite(port: u16) {
         });
     });
     wait_for(port);
-    publish(|| clients.load(Ordering::Relaxed), move || drop(publishing.send(Message::Binary(payload()))));
+    publish(
+        || clients.load(Ordering::Relaxed),
+        move || drop(publishing.send(Message::Binary(payload()))),
+    );
 }
 
 fn axum(port: u16) {
@@ -488,7 +536,10 @@ fn axum(port: u16) {
         });
     });
     wait_for(port);
-    publish(|| clients.load(Ordering::Relaxed), move || drop(publishing.send(Message::Binary(payload()))));
+    publish(
+        || clients.load(Ordering::Relaxed),
+        move || drop(publishing.send(Message::Binary(payload()))),
+    );
 }
 
 fn wait_for(port: u16) {

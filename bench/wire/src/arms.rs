@@ -9,9 +9,7 @@ use straightway_wire::io::{MessageReader, write_segments};
 use straightway_wire::raft::{deserialize_raft_message_fast, encode_raft_message};
 use straightway_wire::{IoConfig, MessageHeader, MessageType, Segments};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_util::codec::{
-    Decoder, Encoder, FramedRead, FramedWrite, LengthDelimitedCodec,
-};
+use tokio_util::codec::{Decoder, Encoder, FramedRead, FramedWrite, LengthDelimitedCodec};
 
 use crate::rivals::{owned, shared};
 
@@ -23,7 +21,14 @@ pub trait Pipe: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Pipe for T {}
 
 /// Sends as a cluster does: frames are appended to segments, which are written when there are enough or when no frame waits.
-pub async fn ours(write: impl Pipe, read: impl Pipe, message: &Message, n: u32, one_by_one: bool, sums: bool) {
+pub async fn ours(
+    write: impl Pipe,
+    read: impl Pipe,
+    message: &Message,
+    n: u32,
+    one_by_one: bool,
+    sums: bool,
+) {
     let header = MessageHeader::new(MessageType::RaftMessage);
     let header = if sums { header } else { header.without_sum() };
     let sender = async {
@@ -35,7 +40,9 @@ pub async fn ours(write: impl Pipe, read: impl Pipe, message: &Message, n: u32, 
                 while chunks.next_chunk(&mut out).expect("framed") {}
             }
             if one_by_one || out.len_bytes() >= BATCH_BYTES {
-                write_segments(&mut write, &mut out, Duration::from_secs(30)).await.expect("written");
+                write_segments(&mut write, &mut out, Duration::from_secs(30))
+                    .await
+                    .expect("written");
             }
         }
         write_segments(&mut write, &mut out, Duration::from_secs(30)).await.expect("written");
@@ -53,7 +60,14 @@ pub async fn ours(write: impl Pipe, read: impl Pipe, message: &Message, n: u32, 
 }
 
 /// Sends `n` messages that prost encodes and LengthDelimitedCodec frames.
-pub async fn delimited<M: prost::Message + Default>(write: impl Pipe, read: impl Pipe, message: &M, n: u32, one_by_one: bool, decode: fn(BytesMut) -> M) {
+pub async fn delimited<M: prost::Message + Default>(
+    write: impl Pipe,
+    read: impl Pipe,
+    message: &M,
+    n: u32,
+    one_by_one: bool,
+    decode: fn(BytesMut) -> M,
+) {
     let codec = || LengthDelimitedCodec::builder().max_frame_length(LIMIT).new_codec();
     let sender = async {
         let mut framed = FramedWrite::new(write, codec());
@@ -117,7 +131,13 @@ impl Decoder for DirectCodec {
     }
 }
 
-pub async fn direct(write: impl Pipe, read: impl Pipe, message: &shared::Message, n: u32, one_by_one: bool) {
+pub async fn direct(
+    write: impl Pipe,
+    read: impl Pipe,
+    message: &shared::Message,
+    n: u32,
+    one_by_one: bool,
+) {
     let sender = async {
         let mut framed = FramedWrite::new(write, DirectCodec);
         framed.set_backpressure_boundary(BATCH_BYTES);

@@ -48,7 +48,8 @@ thread_local! {
 }
 
 pub fn run() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let large = append(1, LARGE_BYTES);
     let heartbeat = of(RaftType::MsgHeartbeat);
     let mut delays_us = vec![Vec::new(); CONTESTANTS.len()];
@@ -56,12 +57,15 @@ pub fn run() {
     for _ in 0..ROUNDS {
         for (at, (contestant, _)) in CONTESTANTS.iter().enumerate() {
             let total = runtime.block_on(once(*contestant, &large, &heartbeat));
-            let delay = HEARTBEAT_ARRIVED.take().expect("arrived") - HEARTBEAT_DUE.take().expect("due");
+            let delay =
+                HEARTBEAT_ARRIVED.take().expect("arrived") - HEARTBEAT_DUE.take().expect("due");
             delays_us[at].push(delay.as_secs_f64() * 1e6);
             totals_us[at].push(total.as_secs_f64() * 1e6);
         }
     }
-    println!("\n| beside a message of 15 MiB | µs until the heartbeat arrives | µs until both have arrived |\n|---|---|---|");
+    println!(
+        "\n| beside a message of 15 MiB | µs until the heartbeat arrives | µs until both have arrived |\n|---|---|---|"
+    );
     for (((_, name), delays), totals) in CONTESTANTS.iter().zip(delays_us).zip(totals_us) {
         println!("| {name} | {:.0} | {:.0} |", median(delays), median(totals));
     }
@@ -77,13 +81,21 @@ async fn once(contestant: Contestant, large: &Message, heartbeat: &Message) -> D
     let mut started = Instant::now();
     match contestant {
         Contestant::Ours => ours(write, read, large, heartbeat, due).await,
-        Contestant::LengthPrefix => length_prefix(write, read, &prost_large, &prost_heartbeat).await,
+        Contestant::LengthPrefix => {
+            length_prefix(write, read, &prost_large, &prost_heartbeat).await
+        }
         Contestant::Tonic { frame } => {
-            let channel = tonics::connect(write, read, frame, |message: shared::Message| note(message.entries.is_empty())).await;
+            let channel = tonics::connect(write, read, frame, |message: shared::Message| {
+                note(message.entries.is_empty())
+            })
+            .await;
             started = Instant::now();
             // This call is open before the heartbeat is due.
             let heartbeats = stream::once(due).map(move |_| prost_heartbeat.clone());
-            tokio::join!(tonics::send_all(&channel, heartbeats), tonics::send(&channel, &prost_large, 1));
+            tokio::join!(
+                tonics::send_all(&channel, heartbeats),
+                tonics::send(&channel, &prost_large, 1)
+            );
         }
     }
     started.elapsed()
@@ -95,11 +107,19 @@ fn note(is_heartbeat: bool) {
     }
 }
 
-async fn ours(mut write: UnixStream, read: Watched, large: &Message, heartbeat: &Message, mut due: oneshot::Receiver<()>) {
+async fn ours(
+    mut write: UnixStream,
+    read: Watched,
+    large: &Message,
+    heartbeat: &Message,
+    mut due: oneshot::Receiver<()>,
+) {
     let header = MessageHeader::new(MessageType::RaftMessage);
     let sender = async {
         let mut out = Segments::default();
-        let mut chunks = encode_raft_message(&mut out, &header, large, LIMIT, 1).expect("encoded").expect("large");
+        let mut chunks = encode_raft_message(&mut out, &header, large, LIMIT, 1)
+            .expect("encoded")
+            .expect("large");
         let mut has_more = true;
         while has_more {
             if due.try_recv().is_ok() {
@@ -120,7 +140,12 @@ async fn ours(mut write: UnixStream, read: Watched, large: &Message, heartbeat: 
 }
 
 /// A frame cannot be interrupted, so the heartbeat follows the large message.
-async fn length_prefix(write: UnixStream, read: Watched, large: &shared::Message, heartbeat: &shared::Message) {
+async fn length_prefix(
+    write: UnixStream,
+    read: Watched,
+    large: &shared::Message,
+    heartbeat: &shared::Message,
+) {
     let sender = async {
         let mut framed = FramedWrite::new(write, DirectCodec);
         framed.send(large).await.expect("written");
@@ -143,7 +168,11 @@ struct Watched {
 }
 
 impl AsyncRead for Watched {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = into.filled().len();
         let outcome = Pin::new(&mut self.socket).poll_read(context, into);
         self.read_bytes += into.filled().len() - before;
@@ -158,7 +187,11 @@ impl AsyncRead for Watched {
 }
 
 impl AsyncWrite for Watched {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 

@@ -43,35 +43,71 @@ fn ops(message: &Message) -> Vec<Op> {
     let d = bytes();
     vec![
         ("nothing", Box::new(|| {})),
-        ("encode: ours, entries by reference", Box::new(move || {
-            segments.clear();
-            serialize_raft_message_vectored(black_box(&vectored), &mut segments).expect("encoded");
-            black_box(segments.finish().len());
-        })),
-        ("encode: ours, one buffer", Box::new(move || {
-            contiguous.clear();
-            serialize_raft_message_into(black_box(&joined), &mut contiguous).expect("encoded");
-            black_box(&contiguous);
-        })),
-        ("encode: protobuf 2", Box::new(move || {
-            first.clear();
-            black_box(&theirs).write_to_vec(&mut first).expect("encoded");
-            black_box(&first);
-        })),
-        ("encode: prost, Vec", Box::new(move || {
-            second.clear();
-            black_box(&owned_message).encode(&mut second).expect("encoded");
-            black_box(&second);
-        })),
-        ("encode: prost, Bytes", Box::new(move || {
-            third.clear();
-            black_box(&two).encode(&mut third).expect("encoded");
-            black_box(&third);
-        })),
-        ("decode: ours", Box::new(move || drop(black_box(deserialize_raft_message_fast(black_box(&a)).expect("sound"))))),
-        ("decode: protobuf 2, Bytes", Box::new(move || drop(black_box(Message::parse_from_carllerche_bytes(black_box(&b)).expect("sound"))))),
-        ("decode: prost, Vec", Box::new(move || drop(black_box(owned::Message::decode(&black_box(&c)[..]).expect("sound"))))),
-        ("decode: prost, Bytes", Box::new(move || drop(black_box(shared::Message::decode(black_box(&d).clone()).expect("sound"))))),
+        (
+            "encode: ours, entries by reference",
+            Box::new(move || {
+                segments.clear();
+                serialize_raft_message_vectored(black_box(&vectored), &mut segments)
+                    .expect("encoded");
+                black_box(segments.finish().len());
+            }),
+        ),
+        (
+            "encode: ours, one buffer",
+            Box::new(move || {
+                contiguous.clear();
+                serialize_raft_message_into(black_box(&joined), &mut contiguous).expect("encoded");
+                black_box(&contiguous);
+            }),
+        ),
+        (
+            "encode: protobuf 2",
+            Box::new(move || {
+                first.clear();
+                black_box(&theirs).write_to_vec(&mut first).expect("encoded");
+                black_box(&first);
+            }),
+        ),
+        (
+            "encode: prost, Vec",
+            Box::new(move || {
+                second.clear();
+                black_box(&owned_message).encode(&mut second).expect("encoded");
+                black_box(&second);
+            }),
+        ),
+        (
+            "encode: prost, Bytes",
+            Box::new(move || {
+                third.clear();
+                black_box(&two).encode(&mut third).expect("encoded");
+                black_box(&third);
+            }),
+        ),
+        (
+            "decode: ours",
+            Box::new(move || {
+                drop(black_box(deserialize_raft_message_fast(black_box(&a)).expect("sound")))
+            }),
+        ),
+        (
+            "decode: protobuf 2, Bytes",
+            Box::new(move || {
+                drop(black_box(Message::parse_from_carllerche_bytes(black_box(&b)).expect("sound")))
+            }),
+        ),
+        (
+            "decode: prost, Vec",
+            Box::new(move || {
+                drop(black_box(owned::Message::decode(&black_box(&c)[..]).expect("sound")))
+            }),
+        ),
+        (
+            "decode: prost, Bytes",
+            Box::new(move || {
+                drop(black_box(shared::Message::decode(black_box(&d).clone()).expect("sound")))
+            }),
+        ),
     ]
 }
 
@@ -82,7 +118,9 @@ pub fn repeat(message: usize, op: usize, times: usize) {
 }
 
 pub fn run() {
-    println!("| message | operation | CPU ns | of ours | allocations | bytes allocated | instructions | of ours |\n|---|---|---|---|---|---|---|---|");
+    println!(
+        "| message | operation | CPU ns | of ours | allocations | bytes allocated | instructions | of ours |\n|---|---|---|---|---|---|---|---|"
+    );
     for (number, (name, message, _)) in messages().iter().enumerate() {
         let mut ops = ops(message);
         let counts: Vec<u32> = ops.iter_mut().map(|(_, act)| calibrate(act)).collect();
@@ -95,7 +133,9 @@ pub fn run() {
             }
         }
         let times: Vec<_> = times.into_iter().map(median).collect();
-        let instructions = instructions(number, ops.len()).inspect_err(|error| eprintln!("instructions are not counted: {error}")).ok();
+        let instructions = instructions(number, ops.len())
+            .inspect_err(|error| eprintln!("instructions are not counted: {error}"))
+            .ok();
         for (at, (op, act)) in ops.iter_mut().enumerate().skip(1) {
             let ours = if op.starts_with("encode") { 1 } else { 6 };
             let before = allocated();
@@ -107,7 +147,11 @@ pub fn run() {
                 Some(all) => (format!("{:.0}", all[at]), format!("{:.2}", all[at] / all[ours])),
                 None => ("-".into(), "-".into()),
             };
-            println!("| {name} | {op} | {:.0} | {:.2} | {calls} | {bytes} | {count} | {ratio} |", times[at], times[at] / times[ours]);
+            println!(
+                "| {name} | {op} | {:.0} | {:.2} | {calls} | {bytes} | {count} | {ratio} |",
+                times[at],
+                times[at] / times[ours]
+            );
         }
     }
 }

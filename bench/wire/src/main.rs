@@ -37,9 +37,20 @@ fn of(msg_type: MessageType) -> Message {
 }
 
 fn append(count: u64, len: usize) -> Message {
-    let entry = |at| Entry { index: 1000 + at, term: 7, data: Bytes::from(vec![at as u8; len]), ..Entry::default() };
+    let entry = |at| Entry {
+        index: 1000 + at,
+        term: 7,
+        data: Bytes::from(vec![at as u8; len]),
+        ..Entry::default()
+    };
     let entries: Vec<_> = (1..=count).map(entry).collect();
-    Message { log_term: 7, index: 1000, commit: 990, entries: entries.into(), ..of(MessageType::MsgAppend) }
+    Message {
+        log_term: 7,
+        index: 1000,
+        commit: 990,
+        entries: entries.into(),
+        ..of(MessageType::MsgAppend)
+    }
 }
 
 fn main() {

@@ -67,7 +67,9 @@ struct Forms {
 /// Measures all contestants, with the messages that have `which` in their name.
 pub fn run(which: &str) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-    println!("\n| pipe | message | written | contestant | messages/s | CPU ns | of ours | allocations | bytes allocated |\n|---|---|---|---|---|---|---|---|---|");
+    println!(
+        "\n| pipe | message | written | contestant | messages/s | CPU ns | of ours | allocations | bytes allocated |\n|---|---|---|---|---|---|---|---|---|"
+    );
     for one_by_one in [false, true] {
         through::<UnixStream>(&runtime, one_by_one, which);
         through::<DuplexStream>(&runtime, one_by_one, which);
@@ -85,7 +87,8 @@ pub fn repeat(message: usize, arm: usize, times: usize) {
 
 fn through<P: Pair>(runtime: &Runtime, one_by_one: bool, which: &str) {
     for (name, raft, count) in messages().into_iter().filter(|(name, ..)| name.contains(which)) {
-        let forms = Forms { owned: Arc::new((&raft).into()), shared: Arc::new((&raft).into()), raft };
+        let forms =
+            Forms { owned: Arc::new((&raft).into()), shared: Arc::new((&raft).into()), raft };
         let mut costs = vec![Vec::new(); ARMS.len()];
         for round in 0..ROUNDS {
             for turn in 0..ARMS.len() {
@@ -93,7 +96,12 @@ fn through<P: Pair>(runtime: &Runtime, one_by_one: bool, which: &str) {
                 costs[at].push(runtime.block_on(once::<P>(ARMS[at].0, &forms, count, one_by_one)));
             }
         }
-        let medians: Vec<Cost> = costs.iter().map(|costs| std::array::from_fn(|of| median(costs.iter().map(|cost| cost[of]).collect()))).collect();
+        let medians: Vec<Cost> = costs
+            .iter()
+            .map(|costs| {
+                std::array::from_fn(|of| median(costs.iter().map(|cost| cost[of]).collect()))
+            })
+            .collect();
         for ((arm, contestant), [wall, cpu, calls, bytes]) in ARMS.iter().zip(&medians) {
             // A stream of tonic writes as it sees fit.
             if one_by_one && matches!(arm, Arm::TonicVec | Arm::TonicBytes) {
@@ -102,7 +110,9 @@ fn through<P: Pair>(runtime: &Runtime, one_by_one: bool, which: &str) {
             let written = if one_by_one { "one by one" } else { "together" };
             println!(
                 "| {} | {name} | {written} | {contestant} | {:.0} | {cpu:.0} | {:.2} | {calls:.1} | {bytes:.0} |",
-                P::NAME, 1e9 / wall, cpu / medians[0][1],
+                P::NAME,
+                1e9 / wall,
+                cpu / medians[0][1],
             );
         }
     }
@@ -122,19 +132,34 @@ async fn once<P: Pair>(arm: Arm, forms: &Forms, count: u32, one_by_one: bool) ->
 
 async fn channel<M: tonics::ProstMessage, P: Pair>() -> Channel {
     let (client, server) = P::pair();
-    tonics::connect::<M>(client, server, tonics::LARGE_FRAME, |message| drop(std::hint::black_box(message))).await
+    tonics::connect::<M>(client, server, tonics::LARGE_FRAME, |message| {
+        drop(std::hint::black_box(message))
+    })
+    .await
 }
 
-async fn send<P: Pair>(arm: Arm, forms: &Forms, channel: Option<&Channel>, n: u32, one_by_one: bool) {
+async fn send<P: Pair>(
+    arm: Arm,
+    forms: &Forms,
+    channel: Option<&Channel>,
+    n: u32,
+    one_by_one: bool,
+) {
     match (arm, channel) {
         (Arm::TonicVec, Some(channel)) => tonics::send(channel, &forms.owned, n).await,
         (Arm::TonicBytes, Some(channel)) => tonics::send(channel, &forms.shared, n).await,
         _ => {
             let (write, read) = P::pair();
             match arm {
-                Arm::Ours { sums } => arms::ours(write, read, &forms.raft, n, one_by_one, sums).await,
-                Arm::DelimitedVec => arms::delimited(write, read, &*forms.owned, n, one_by_one, decode_owned).await,
-                Arm::DelimitedBytes => arms::delimited(write, read, &*forms.shared, n, one_by_one, decode_shared).await,
+                Arm::Ours { sums } => {
+                    arms::ours(write, read, &forms.raft, n, one_by_one, sums).await
+                }
+                Arm::DelimitedVec => {
+                    arms::delimited(write, read, &*forms.owned, n, one_by_one, decode_owned).await
+                }
+                Arm::DelimitedBytes => {
+                    arms::delimited(write, read, &*forms.shared, n, one_by_one, decode_shared).await
+                }
                 _ => arms::direct(write, read, &forms.shared, n, one_by_one).await,
             }
         }
@@ -150,5 +175,10 @@ async fn measured(count: u32, act: impl Future<Output = ()>) -> Cost {
     let cpu = worked() - worked_before;
     let after = allocated();
     let of = f64::from(count);
-    [wall.as_nanos() as f64 / of, cpu / of, (after.0 - before.0) as f64 / of, (after.1 - before.1) as f64 / of]
+    [
+        wall.as_nanos() as f64 / of,
+        cpu / of,
+        (after.0 - before.0) as f64 / of,
+        (after.1 - before.1) as f64 / of,
+    ]
 }

@@ -121,14 +121,21 @@ impl<M: ProstMessage> tower::Service<http::Request<Body>> for Counts<M> {
     }
 }
 
-pub async fn connect<M: ProstMessage>(client: impl Pipe, server: impl Pipe + Connected, frame: u32, received: fn(M)) -> Channel {
+pub async fn connect<M: ProstMessage>(
+    client: impl Pipe,
+    server: impl Pipe + Connected,
+    frame: u32,
+    received: fn(M),
+) -> Channel {
     tokio::spawn(
         Server::builder()
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
             .max_frame_size(frame)
             .add_service(Counts(received))
-            .serve_with_incoming(stream::iter([Ok::<_, std::io::Error>(server)]).chain(stream::pending())),
+            .serve_with_incoming(
+                stream::iter([Ok::<_, std::io::Error>(server)]).chain(stream::pending()),
+            ),
     );
     let client = Mutex::new(Some(client));
     Endpoint::from_static("http://pipe")
@@ -136,7 +143,9 @@ pub async fn connect<M: ProstMessage>(client: impl Pipe, server: impl Pipe + Con
         .initial_connection_window_size(WINDOW)
         .connect_with_connector(tower::service_fn(move |_| {
             let client = client.lock().expect("one thread").take();
-            async move { client.map(TokioIo::new).ok_or_else(|| std::io::Error::other("connected before")) }
+            async move {
+                client.map(TokioIo::new).ok_or_else(|| std::io::Error::other("connected before"))
+            }
         }))
         .await
         .expect("connected")
@@ -148,11 +157,19 @@ pub async fn send<M: ProstMessage>(channel: &Channel, message: &Arc<M>, n: u32) 
 }
 
 /// Sends the messages in a call of their own, and waits for its answer.
-pub async fn send_all<M: ProstMessage>(channel: &Channel, messages: impl Stream<Item = Arc<M>> + Send + 'static) {
-    let mut grpc = Grpc::new(channel.clone()).max_decoding_message_size(LIMIT).max_encoding_message_size(LIMIT);
+pub async fn send_all<M: ProstMessage>(
+    channel: &Channel,
+    messages: impl Stream<Item = Arc<M>> + Send + 'static,
+) {
+    let mut grpc = Grpc::new(channel.clone())
+        .max_decoding_message_size(LIMIT)
+        .max_encoding_message_size(LIMIT);
     grpc.ready().await.expect("ready");
     let path = http::uri::PathAndQuery::from_static("/raft.Raft/Send");
-    let answers = grpc.streaming(Request::new(messages), path, Prost::<M>(PhantomData)).await.expect("called");
+    let answers = grpc
+        .streaming(Request::new(messages), path, Prost::<M>(PhantomData))
+        .await
+        .expect("called");
     let answer = answers.into_inner().message().await.expect("sound");
     assert!(answer.is_some());
 }

@@ -55,12 +55,17 @@ fn frames(payload: usize) {
     let payload = vec![7u8; payload];
     let a = [2, 0, 0, 0, 0, 1];
     let b = [2, 0, 0, 0, 0, 2];
-    let builder = UdpPacketBuilder::new("10.0.0.1:1000".parse().unwrap(), "10.0.0.2:53".parse().unwrap())
-        .unwrap()
-        .ethernet(MacAddr(a), MacAddr(b));
+    let builder =
+        UdpPacketBuilder::new("10.0.0.1:1000".parse().unwrap(), "10.0.0.2:53".parse().unwrap())
+            .unwrap()
+            .ethernet(MacAddr(a), MacAddr(b));
     let frame = builder.build(&payload).unwrap();
     let theirs = |out: &mut Vec<u8>| {
-        PacketBuilder::ethernet2(a, b).ipv4([10, 0, 0, 1], [10, 0, 0, 2], 64).udp(1000, 53).write(out, &payload).unwrap();
+        PacketBuilder::ethernet2(a, b)
+            .ipv4([10, 0, 0, 1], [10, 0, 0, 2], 64)
+            .udp(1000, 53)
+            .write(out, &payload)
+            .unwrap();
     };
     let mut reused = Vec::with_capacity(2000);
     theirs(&mut reused);
@@ -74,31 +79,62 @@ fn frames(payload: usize) {
     assert_eq!(frame[26..], smol[26..], "the same frame");
     emit_pnet(&mut pnet, &payload);
     assert_eq!(frame[26..], pnet[26..], "the same frame");
-    compare(&format!("building UDP over IPv4 over Ethernet, {} bytes of payload, checksums made", payload.len()), vec![
-        ("straightway build_into", Box::new(|| {
-            ours.clear();
-            builder.build_into(black_box(&payload), &mut ours).unwrap();
-            black_box(&ours);
-        })),
-        ("smoltcp emit", Box::new(|| {
-            emit_smoltcp(&mut smol, black_box(&payload));
-            black_box(&smol);
-        })),
-        ("pnet setters", Box::new(|| {
-            emit_pnet(&mut pnet, black_box(&payload));
-            black_box(&pnet);
-        })),
-        ("etherparse, reused Vec", Box::new(|| {
-            reused.clear();
-            theirs(&mut reused);
-            black_box(&reused);
-        })),
-    ]);
+    compare(
+        &format!(
+            "building UDP over IPv4 over Ethernet, {} bytes of payload, checksums made",
+            payload.len()
+        ),
+        vec![
+            (
+                "straightway build_into",
+                Box::new(|| {
+                    ours.clear();
+                    builder.build_into(black_box(&payload), &mut ours).unwrap();
+                    black_box(&ours);
+                }),
+            ),
+            (
+                "smoltcp emit",
+                Box::new(|| {
+                    emit_smoltcp(&mut smol, black_box(&payload));
+                    black_box(&smol);
+                }),
+            ),
+            (
+                "pnet setters",
+                Box::new(|| {
+                    emit_pnet(&mut pnet, black_box(&payload));
+                    black_box(&pnet);
+                }),
+            ),
+            (
+                "etherparse, reused Vec",
+                Box::new(|| {
+                    reused.clear();
+                    theirs(&mut reused);
+                    black_box(&reused);
+                }),
+            ),
+        ],
+    );
     parse(&vec![frame.to_vec(); BATCH as usize], (1000, 53, payload.len()));
-    compare(&format!("the Internet checksum of {} bytes", payload.len()), vec![
-        ("straightway", Box::new(|| { black_box(checksum(black_box(&payload))); })),
-        ("pnet", Box::new(|| { black_box(pnet_packet::util::checksum(black_box(&payload), 0)); })),
-    ]);
+    compare(
+        &format!("the Internet checksum of {} bytes", payload.len()),
+        vec![
+            (
+                "straightway",
+                Box::new(|| {
+                    black_box(checksum(black_box(&payload)));
+                }),
+            ),
+            (
+                "pnet",
+                Box::new(|| {
+                    black_box(pnet_packet::util::checksum(black_box(&payload), 0));
+                }),
+            ),
+        ],
+    );
 }
 
 /// The fields read from a frame: ports and length of the payload.
@@ -125,23 +161,31 @@ fn parse(frames: &[Vec<u8>], expected: Read) {
         ("straightway Frame::parse", turn!(frames, expected, parse_ours)),
         ("smoltcp, types looked at", turn!(frames, expected, parse_smoltcp_typed)),
         ("etherparse SlicedPacket", turn!(frames, expected, parse_etherparse)),
-        ("etherparse PacketHeaders", Box::new(|| {
-            for frame in black_box(frames) {
-                black_box(PacketHeaders::from_ethernet_slice(frame).unwrap());
-            }
-        })),
+        (
+            "etherparse PacketHeaders",
+            Box::new(|| {
+                for frame in black_box(frames) {
+                    black_box(PacketHeaders::from_ethernet_slice(frame).unwrap());
+                }
+            }),
+        ),
         ("told what it is: straightway Ethernet, Ipv4, Udp", turn!(frames, expected, parse_views)),
         ("told what it is: smoltcp", turn!(frames, expected, parse_smoltcp)),
         ("told what it is: pnet", turn!(frames, expected, parse_pnet)),
     ];
-    let title = format!("parsing such a frame to ports and payload, {} bytes, each of {BATCH} in a batch", expected.2);
+    let title = format!(
+        "parsing such a frame to ports and payload, {} bytes, each of {BATCH} in a batch",
+        expected.2
+    );
     compare_batches(&title, BATCH, contestants);
 }
 
 #[inline(always)]
 fn parse_ours(frame: &[u8]) -> Read {
     let frame = Frame::parse(frame).unwrap();
-    let (Network::Ipv4(_), Transport::Udp(udp)) = (frame.network, frame.transport) else { unreachable!() };
+    let (Network::Ipv4(_), Transport::Udp(udp)) = (frame.network, frame.transport) else {
+        unreachable!()
+    };
     (udp.source_port(), udp.destination_port(), udp.payload().len())
 }
 
@@ -194,7 +238,8 @@ fn parse_etherparse(frame: &[u8]) -> Read {
 fn emit_smoltcp(out: &mut [u8], payload: &[u8]) {
     use smoltcp::phy::ChecksumCapabilities;
     use smoltcp::wire::{
-        EthernetAddress, EthernetFrame, EthernetProtocol, EthernetRepr, IpProtocol, Ipv4Address, Ipv4Packet, Ipv4Repr, UdpPacket, UdpRepr,
+        EthernetAddress, EthernetFrame, EthernetProtocol, EthernetRepr, IpProtocol, Ipv4Address,
+        Ipv4Packet, Ipv4Repr, UdpPacket, UdpRepr,
     };
     let caps = ChecksumCapabilities::default();
     let from = Ipv4Address::new(10, 0, 0, 1);
@@ -206,7 +251,13 @@ fn emit_smoltcp(out: &mut [u8], payload: &[u8]) {
     };
     let mut frame = EthernetFrame::new_unchecked(out);
     ethernet.emit(&mut frame);
-    let ip = Ipv4Repr { src_addr: from, dst_addr: to, next_header: IpProtocol::Udp, payload_len: 8 + payload.len(), hop_limit: 64 };
+    let ip = Ipv4Repr {
+        src_addr: from,
+        dst_addr: to,
+        next_header: IpProtocol::Udp,
+        payload_len: 8 + payload.len(),
+        hop_limit: 64,
+    };
     let mut packet = Ipv4Packet::new_unchecked(frame.payload_mut());
     ip.emit(&mut packet, &caps);
     let mut udp = UdpPacket::new_unchecked(packet.payload_mut());

@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quinn_udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
-use straightway_packet::batch::{BatchReceiver, BatchSender, MAX_PAYLOAD, Offload, ReceiveOptions, SendOptions};
+use straightway_packet::batch::{
+    BatchReceiver, BatchSender, MAX_PAYLOAD, Offload, ReceiveOptions, SendOptions,
+};
 use straightway_packet::build::UdpPacketBuilder;
 use straightway_packet::xdp::XdpSocket;
 use straightway_packet::{MacAddr, PacketError};
@@ -21,7 +23,8 @@ const TIME: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 5;
 
 fn sh(command: &str) -> String {
-    let output = Command::new("sh").args(["-c", command]).stdin(Stdio::null()).output().expect("a shell");
+    let output =
+        Command::new("sh").args(["-c", command]).stdin(Stdio::null()).output().expect("a shell");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -63,7 +66,8 @@ impl Contestant {
         let started = Instant::now();
         if let Self::Ours(offload) = self {
             let options = SendOptions { offload, ..SendOptions::default() };
-            let mut sender = BatchSender::<Bytes>::new(Arc::new(socket), options).expect("a sender");
+            let mut sender =
+                BatchSender::<Bytes>::new(Arc::new(socket), options).expect("a sender");
             let packet = Bytes::from(vec![7; len]);
             while started.elapsed() < TIME {
                 while sender.push(to, packet.clone()).is_ok() {}
@@ -76,7 +80,13 @@ impl Contestant {
         socket.set_nonblocking(false).expect("a socket");
         let segments = state.max_gso_segments().min(MAX_PAYLOAD / len);
         let contents = vec![7; segments * len];
-        let transmit = Transmit { destination: to, ecn: None, contents: &contents, segment_size: Some(len), src_ip: None };
+        let transmit = Transmit {
+            destination: to,
+            ecn: None,
+            contents: &contents,
+            segment_size: Some(len),
+            src_ip: None,
+        };
         let mut sent = 0;
         while started.elapsed() < TIME {
             state.try_send((&socket).into(), &transmit).expect("sent");
@@ -91,7 +101,11 @@ impl Contestant {
         const SOCKET_BUFFER: usize = 8 << 20;
         let socket = Arc::new(socket);
         let offload = if let Self::Ours(offload) = self { offload } else { Offload::Auto };
-        let options = ReceiveOptions { offload, socket_buffer: Some(SOCKET_BUFFER), ..ReceiveOptions::default() };
+        let options = ReceiveOptions {
+            offload,
+            socket_buffer: Some(SOCKET_BUFFER),
+            ..ReceiveOptions::default()
+        };
         // For quinn-udp too, which so gets the same socket buffer beyond the system's limit.
         let mut receiver = BatchReceiver::new(socket.clone(), options).expect("a receiver");
         if let Self::Ours(_) = self {
@@ -102,9 +116,11 @@ impl Contestant {
         let mut messages = [RecvMeta::default(); BATCH_SIZE];
         Box::new(move || {
             let mut buffers = buffers.iter_mut();
-            let mut slices: [_; BATCH_SIZE] = std::array::from_fn(|_| IoSliceMut::new(buffers.next().expect("one for each")));
+            let mut slices: [_; BATCH_SIZE] =
+                std::array::from_fn(|_| IoSliceMut::new(buffers.next().expect("one for each")));
             let Ok(count) = state.recv((&*socket).into(), &mut slices, &mut messages) else {
-                let mut entry = libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+                let mut entry =
+                    libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
                 // SAFETY: poll(2) reads and writes one entry.
                 unsafe { libc::poll(&raw mut entry, 1, WAIT.as_millis() as i32) };
                 return 0;
@@ -115,7 +131,13 @@ impl Contestant {
 }
 
 /// Packets per CPU second of the sender, as counted by `arrived`.
-fn measure(contestant: Contestant, bind: &str, to: &str, len: usize, arrived: &dyn Fn() -> u64) -> f64 {
+fn measure(
+    contestant: Contestant,
+    bind: &str,
+    to: &str,
+    len: usize,
+    arrived: &dyn Fn() -> u64,
+) -> f64 {
     let before = arrived();
     let cpu_before = cpu();
     contestant.send(bind, to.parse().expect("an address"), len);
@@ -123,7 +145,11 @@ fn measure(contestant: Contestant, bind: &str, to: &str, len: usize, arrived: &d
 }
 
 /// As [`measure`], of frames that were made beforehand and go past the kernel's stack.
-fn measure_xdp(link: [MacAddr; 2], len: usize, arrived: &dyn Fn() -> u64) -> Result<f64, PacketError> {
+fn measure_xdp(
+    link: [MacAddr; 2],
+    len: usize,
+    arrived: &dyn Fn() -> u64,
+) -> Result<f64, PacketError> {
     const BATCH: usize = 32;
     let mut socket = XdpSocket::open("wire0", 0, 1024)?;
     let from = "10.77.0.1:9".parse().expect("an address");
@@ -172,7 +198,12 @@ fn cable() {
         return;
     }
     for len in [22, 1472] {
-        let frames = || sh(&format!("ip netns exec {b} cat /sys/class/net/wire0/statistics/rx_packets")).trim().parse().unwrap_or(0);
+        let frames = || {
+            sh(&format!("ip netns exec {b} cat /sys/class/net/wire0/statistics/rx_packets"))
+                .trim()
+                .parse()
+                .unwrap_or(0)
+        };
         let mut seen = vec![Vec::new(); ARMS.len()];
         let mut xdp = Vec::new();
         let mut iperf = Vec::new();
@@ -201,10 +232,14 @@ fn cable() {
                 xdp.push(figure);
             }
             sh(&format!("ip -n {b} addr add 10.77.0.2/24 dev wire0"));
-            iperf.extend(iperf3(a, b, len).inspect_err(|error| eprintln!("iperf3 is left out: {error}")));
+            iperf.extend(
+                iperf3(a, b, len).inspect_err(|error| eprintln!("iperf3 is left out: {error}")),
+            );
             sh(&format!("ip -n {b} addr flush dev wire0"));
         }
-        println!("\n### veth, {len} bytes of payload: thousand frames for a CPU second of the sender\n\n| sender | k/s | against send |\n|---|---|---|");
+        println!(
+            "\n### veth, {len} bytes of payload: thousand frames for a CPU second of the sender\n\n| sender | k/s | against send |\n|---|---|---|"
+        );
         let medians: Vec<f64> = seen.into_iter().map(median).collect();
         for ((name, _), figure) in ARMS.iter().zip(&medians) {
             println!("| {name} | {:.0} | {:.2} |", figure / 1e3, figure / medians[0]);
@@ -212,14 +247,22 @@ fn cable() {
         match xdp.into_iter().collect::<Result<Vec<_>, _>>() {
             Ok(figures) if !figures.is_empty() => {
                 let figure = median(figures);
-                println!("| AF_XDP in copy mode, frames made beforehand | {:.0} | {:.2} |", figure / 1e3, figure / medians[0]);
+                println!(
+                    "| AF_XDP in copy mode, frames made beforehand | {:.0} | {:.2} |",
+                    figure / 1e3,
+                    figure / medians[0]
+                );
             }
             Ok(_) => println!("| AF_XDP | SKIP: the devices have no addresses | |"),
             Err(error) => println!("| AF_XDP | SKIP: {error} | |"),
         }
         if !iperf.is_empty() {
             let figure = median(iperf);
-            println!("| iperf3 -u -b 0 (its receiver on the other core) | {:.0} | {:.2} |", figure / 1e3, figure / medians[0]);
+            println!(
+                "| iperf3 -u -b 0 (its receiver on the other core) | {:.0} | {:.2} |",
+                figure / 1e3,
+                figure / medians[0]
+            );
         }
     }
     sh(&format!("ip netns del {a}; ip netns del {b}"));
@@ -227,10 +270,15 @@ fn cable() {
 
 /// Packets per CPU second of iperf3's sender.
 fn iperf3(a: &str, b: &str, len: usize) -> std::io::Result<f64> {
-    let mut server = Command::new("ip").args(["netns", "exec", b, "taskset", "-c", "0", "iperf3", "-s", "-1"]).stdout(Stdio::null()).spawn()?;
+    let mut server = Command::new("ip")
+        .args(["netns", "exec", b, "taskset", "-c", "0", "iperf3", "-s", "-1"])
+        .stdout(Stdio::null())
+        .spawn()?;
     let mut report = figure_of(&String::new());
     for _ in 0..20 {
-        let text = sh(&format!("ip netns exec {a} taskset -c 1 iperf3 -c 10.77.0.2 -u -b 0 -l {len} -t 1 -J"));
+        let text = sh(&format!(
+            "ip netns exec {a} taskset -c 1 iperf3 -c 10.77.0.2 -u -b 0 -l {len} -t 1 -J"
+        ));
         report = figure_of(&text);
         if report.is_some() {
             break;
@@ -246,7 +294,12 @@ fn iperf3(a: &str, b: &str, len: usize) -> std::io::Result<f64> {
 fn figure_of(text: &str) -> Option<f64> {
     let number = |after: &str| -> Option<f64> {
         let rest = text.rsplit_once(after)?.1;
-        rest.trim_start_matches([' ', ':', '"', '\t']).split([',', '\n', '}']).next()?.trim().parse().ok()
+        rest.trim_start_matches([' ', ':', '"', '\t'])
+            .split([',', '\n', '}'])
+            .next()?
+            .trim()
+            .parse()
+            .ok()
     };
     let packets = number("\"packets\"")?;
     let seconds = number("\"seconds\"")?;
@@ -256,7 +309,9 @@ fn figure_of(text: &str) -> Option<f64> {
 
 fn loopback() {
     for len in [22, 1472] {
-        println!("\n### loopback, {len} bytes of payload, a receiver on the other core: thousand datagrams received a second\n\n| sender | k/s | lost |\n|---|---|---|");
+        println!(
+            "\n### loopback, {len} bytes of payload, a receiver on the other core: thousand datagrams received a second\n\n| sender | k/s | lost |\n|---|---|---|"
+        );
         for (name, contestant) in ARMS {
             let mut figures = Vec::new();
             let mut lost = Vec::new();
