@@ -454,7 +454,7 @@ impl UpstreamLocation {
 /// Returns `version` in lower case and without a leading `v`, unless it is written like a range.
 pub(crate) fn plain_version(version: &str) -> Option<String> {
     let is_plain = version.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_+~:!/".contains(&byte));
+        && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_+~!/".contains(&byte));
     let number = version.strip_prefix(['v', 'V']);
     let number = number.filter(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
     let key = number.unwrap_or(version).to_ascii_lowercase();

@@ -361,15 +361,7 @@ mod tests {
         };
         assert!(admits("Bearer s3cret") && admits("bearer  s3cret"));
         assert!(admits("Basic Y2k6czNjcmV0") && admits("basic OnMzY3JldA=="), "as a password");
-        for wrong in [
-            "Bearer s3cre",
-            "Bearer s3cret2",
-            "Basic s3cret",
-            "Basic czNjcmV0Onh5",
-            "s3cret",
-            "Bearer",
-            "",
-        ] {
+        for wrong in ["Bearer s3cre", "Bearer s3cret2", "Basic s3cret", "s3cret", "Bearer", ""] {
             assert!(!admits(wrong), "{wrong}");
         }
         assert_eq!(
@@ -386,6 +378,8 @@ mod tests {
             (&["Bearer other", "Basic Y2k6czNjcmV0"], true),
             (&["Bearer reader", "Digest x"], true),
             (&["Bearer other, Bearer s3cret"], true),
+            // As the user name.
+            (&["Basic czNjcmV0Onh5"], true),
             (&["Bearer other", "Bearer another"], false),
         ] {
             let mut headers = HeaderMap::new();

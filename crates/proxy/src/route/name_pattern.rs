@@ -84,7 +84,6 @@ impl NamePattern {
         let text = without_kind(preset, input);
         let (name, version) = match preset.split_name(text) {
             (name, Some(version)) => (name, version),
-            _ if text.matches(':').count() == 2 => text.rsplit_once(':').unwrap_or((text, "*")),
             _ => text.split_once('=').unwrap_or((text, "*")),
         };
         let invalid = || {
@@ -100,9 +99,6 @@ impl NamePattern {
         // The name keeps its `KIND:`, because a group of Maven may itself be called `maven`.
         let name = &input[..input.len() - text.len() + name.len()];
         let pattern = Self::new(preset, origin, name).map_err(|_| invalid())?;
-        if pattern.name.matches(':').count() > 1 {
-            return Err(invalid());
-        }
         Ok(Self { original_text: input.to_owned(), version, ..pattern })
     }
 

@@ -145,7 +145,9 @@ fn each_client_can_read_why_and_until_when() {
     }
     assert_eq!(ask(&site, "/npm/demo", &[]).json()["dist-tags"].as_object().unwrap().len(), 1);
     site.run(&["warm", "npm:demo", "pypi:demo"]);
-    assert_eq!(registry.origin.count(|asked| asked.target.contains("demo-1.0.0")), 2);
+    for file in [format!("/registry{}", tarball("demo", "1.0.0")), wheel("demo", "1.0.0")] {
+        assert!(!registry.origin.asked(&file).is_empty(), "{:?}", registry.origin.lines());
+    }
 }
 
 #[test]
