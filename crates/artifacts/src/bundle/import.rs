@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use straightway_ledger::{Item, Text};
 use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
-use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
@@ -237,6 +237,15 @@ impl OpenBundle<'_> {
                 record.signatures.retain(|tag, _| stays(tag));
             }
             report.restored.extend(removals.restored_by(&ledger, &repository, record));
+            let is_offered =
+                |name: &str| record.files.iter().any(|it| it.name == name && !it.is_withdrawn);
+            let item = ledger.item(&repository.version(record.version.as_str()));
+            let item = item.filter(|_| record.kind.shape() == ArtifactShape::Package);
+            let mut earlier_files =
+                item.into_iter().flat_map(Item::records).flat_map(|it| it.files);
+            if earlier_files.any(|file| file.is_withdrawn && is_offered(&file.name)) {
+                report.reinstated.insert(record.name());
+            }
             report.artifacts.push(ImportedArtifact::of(record));
             if let Some(canonical_name) = image_name(site, record) {
                 record.repository = canonical_name;

@@ -25,6 +25,9 @@ pub struct ImportReport {
     pub skipped_tags: BTreeSet<String>,
     /// The removed versions, branches and tags that the import brings back.
     pub restored: BTreeSet<String>,
+    /// The versions that were marked as withdrawn at this site, and that the bundle offers again.
+    #[serde(skip)]
+    pub reinstated: BTreeSet<String>,
     /// The versions of the service that clients do not get, because their names are reserved or own ones.
     pub hidden: BTreeSet<String>,
     /// The versions of which a repair has replaced files.

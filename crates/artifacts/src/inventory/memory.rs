@@ -1,17 +1,22 @@
 //! [`WithdrawalMemory`]: saves later scans the reading of unchanged pages.
+use std::hash::RandomState;
 use std::sync::Arc;
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use straightway_mirrors::record::PageListing;
 
-const MAX_LISTING_BYTES: u64 = 32 << 20;
+const MAX_LISTING_BYTES: u64 = 8 << 20;
+const MAX_LISTED_VERSIONS: usize = 500_000;
 
 /// What earlier scans have found.
 #[derive(Debug)]
 pub(crate) struct WithdrawalMemory {
     /// By the key and the version of a page.
     pub(super) listings: Cache<(String, String), Arc<PageListing>, ListingWeighter>,
+    /// The hashes of the versions that a page lists, with that page. They take far less memory than the listings of a large cache.
+    pub(super) listed: Cache<u64, ()>,
+    pub(super) hasher: RandomState,
     pub(super) logged_names: Cache<String, ()>,
 }
 
@@ -28,6 +33,8 @@ impl Default for WithdrawalMemory {
     fn default() -> Self {
         Self {
             listings: Cache::with_weighter(256, MAX_LISTING_BYTES, ListingWeighter),
+            listed: Cache::new(MAX_LISTED_VERSIONS),
+            hasher: RandomState::new(),
             logged_names: Cache::new(1024),
         }
     }

@@ -121,7 +121,10 @@ fn page_heads<'a>(
             Some(kind) => kind.rules().page(&repository.name, &path).is_some(),
             None => false,
         };
-        if is_page && (result.is_found || result.gone_ms.is_some()) {
+        // Any client can store a 404 for an index that never had the project.
+        let is_main =
+            kind == Some(RecordKind::Npm) || path == format!("simple/{}/", repository.name);
+        if is_page && (result.is_found || is_main && result.gone_ms.is_some()) {
             pages.push(PageHead {
                 key: key.key.clone(),
                 path,

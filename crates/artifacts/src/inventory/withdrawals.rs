@@ -2,6 +2,7 @@
 //!
 //! A file with a record needs no search, because the mirror notes its withdrawal there.
 use std::collections::HashSet;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
 use straightway_mirrors::record::{ListingReader, PageListing, RecordKind};
@@ -18,8 +19,19 @@ impl Inventory<'_> {
         let pages = artifact.later_pages.take().filter(|_| artifact.records.is_empty());
         let (Some(pages), Some(version)) = (pages, artifact.revision.clone()) else { return };
         let Some((latest, older_pages)) = pages.split_first() else { return };
-        let listing = self.listing_of(artifact, latest);
         let mut omitted: Vec<_> = artifact.files.iter().map(|file| file.name.clone()).collect();
+        let page_version = (latest.etag.as_ref().ok_or(latest.stored_ms), latest.is_gone);
+        let id = self.memory.hasher.hash_one((&latest.key, page_version, &version, &omitted));
+        if self.memory.listed.get(&id).is_some() {
+            return;
+        }
+        let listing = self.listing_of(artifact, latest);
+        if omitted
+            .iter()
+            .all(|name| name.ends_with(".metadata") || listing.omits(&version, name) == Some(false))
+        {
+            self.memory.listed.insert(id, ());
+        }
         omitted.retain(|name| {
             !name.ends_with(".metadata") && listing.omits(&version, name) == Some(true)
         });
@@ -35,7 +47,7 @@ impl Inventory<'_> {
         for (page, listing) in older_pages.iter().zip(&older_listings) {
             // Another login may see more, and another index may have other files.
             if !public_keys.contains(&latest.key) || !public_keys.contains(&page.key) {
-                omitted.retain(|name| listing.omits(&version, name) != Some(false));
+                omitted.retain(|name| listing.omits(&version, name) == Some(true));
             }
         }
         let name = artifact.versioned_name().to_string();

@@ -301,6 +301,11 @@ fn report_warnings(report: &ImportReport) -> Vec<String> {
             "remove it again if you do not want it. To only replace lost files, use --repair",
         ),
         (
+            "the import offers versions again that were withdrawn",
+            &report.reinstated,
+            "if the bundle is older than the withdrawal, import the later one again, or deny them",
+        ),
+        (
             "clients do not get these versions of the service, because their names are own ones",
             &report.hidden,
             "remove them with rm",

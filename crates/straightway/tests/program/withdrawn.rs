@@ -121,7 +121,8 @@ fn a_kept_version_is_passed_over_everywhere_until_it_comes_back() {
     expire(&site);
     assert_passed_over(&site, false);
     assert!(named(&site).is_empty());
-    other.run(&["import", &site.export(&["--kept", "--since", &earlier])]);
+    let import = other.try_run(&["import", &site.export(&["--kept", "--since", &earlier])]);
+    assert!(String::from_utf8(import.stderr).unwrap().contains("that were withdrawn"));
     assert_passed_over(&other, false);
 }
 
@@ -195,6 +196,24 @@ fn other_causes_of_a_missing_version_are_no_withdrawal() {
         });
         refresh_pages(&site, &[("authorization", "Bearer sees-less")]);
         assert!(named(&site).is_empty(), "a login, kept: {is_kept}");
+    }
+}
+
+#[test]
+fn no_client_withdraws_a_version_by_asking_for_another_path() {
+    for is_kept in [true, false] {
+        let (registry, site) = start_with_stored(is_kept);
+        registry.origin.otherwise(|_| Reply::status(404).with("cache-control: max-age=300"));
+        for path in [
+            "/npm/demo/index.html",
+            "/npm/demo?a",
+            "/pypi/simple/demo/index.html",
+            "/pypi/simple/demo/?a",
+            "/pypi/other/simple/demo/",
+        ] {
+            site.get(path);
+        }
+        assert!(named(&site).is_empty(), "kept: {is_kept}");
     }
 }
 

@@ -7,7 +7,7 @@ use super::{PackageDocument, prerelease_label, version_sort_key};
 
 impl PackageDocument {
     /// Points the dist-tag `tag` to `version` if the tag is unset or points to a lower version, and returns whether it changed. Only a
-    /// withdrawal moves a tag backwards, so the order of imports does not matter.
+    /// withdrawal moves a tag backwards.
     pub(super) fn advance_tag(&mut self, tag: &str, version: &str) -> bool {
         let is_newer = self.tags.get(tag).and_then(Value::as_str).map(version_sort_key)
             < Some(version_sort_key(version));

@@ -70,7 +70,11 @@ impl ClientList {
     /// Up to `max` of the clients that have pulled at or after `since_ms`, the latest first.
     pub(super) fn latest(&self, since_ms: u64, max: usize) -> Vec<PullClient> {
         let mut latest: Vec<_> = self.clients.iter().filter(|it| it.last_ms >= since_ms).collect();
+        if latest.len() > max {
+            latest.select_nth_unstable_by_key(max, |client| Reverse(client.last_ms));
+            latest.truncate(max);
+        }
         latest.sort_unstable_by_key(|client| Reverse(client.last_ms));
-        latest.into_iter().take(max).cloned().collect()
+        latest.into_iter().cloned().collect()
     }
 }

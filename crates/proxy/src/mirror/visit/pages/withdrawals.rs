@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use http::header::{CONTENT_LENGTH, DATE, ETAG};
-use http::{Response, StatusCode};
+use http::header::{AGE, CONTENT_LENGTH, DATE, ETAG};
+use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::StorageForm;
 use straightway_mirrors::record::{ListingReader, PageListing, RecordReason, StoredRecord};
 use tokio::time::timeout;
@@ -18,8 +18,10 @@ use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
 use crate::mirror::visit::MirrorHandler;
 use crate::reason::Reason;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::records::WithdrawalChange;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::upstream::FromBackup;
 
 /// How long a client that could have a stored page waits for the service to confirm a doubt.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,9 +40,10 @@ impl MirrorHandler<'_> {
     pub(in crate::mirror::visit) async fn note_withdrawals(
         &self,
         head: &Response<()>,
-        reason: Option<Reason>,
+        (served, reason): (ProxyCacheOutcome, Option<Reason>),
     ) -> bool {
         if self.client_request.is_offline()
+            || is_from_backup(head)
             || !matches!(self.source, StepSource::Cache)
             || !matches!(self.mirror_request.form(), StorageForm::Document(_))
         {
@@ -90,8 +93,16 @@ impl MirrorHandler<'_> {
                 let visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
                 visit.settle_doubts(&records).await;
             }
-            self.settle_doubts(&records).await;
-            is_fetched = true;
+            // The service has just sent this very page, and a slow one could not confirm it in time.
+            if matches!(served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Revalidated)
+                && reason != Some(Reason::OtherMember)
+                && headers.contains_key(ETAG)
+            {
+                self.follow(&records, &listing).await;
+            } else if !doubts.own.is_empty() {
+                self.settle_doubts(&records).await;
+                is_fetched = true;
+            }
             Some(((), 0))
         };
         // A doubt may stay, so each is raised only once for each answer of the service.
@@ -103,9 +114,26 @@ impl MirrorHandler<'_> {
     /// Asks the service for the page, and has the ledger follow its answer.
     async fn settle_doubts(&self, records: &RecordReader<'_>) {
         let path = self.node_path();
-        let fetch = timeout(CONFIRM_TIMEOUT, self.reader().fetch(&path, MirrorStep::Whole));
-        let Ok(result) = fetch.await else { return };
-        let Some(response) = result.ok_or_log("a withdrawal cannot be confirmed") else { return };
+        let reader = self.reader();
+        let fetch = async {
+            let failure = "a withdrawal cannot be confirmed";
+            let response = reader.fetch(&path, MirrorStep::Whole).await.ok_or_log(failure)?;
+            // Only `Age` shows that another member has had a hit.
+            let is_hit = response.result.served == ProxyCacheOutcome::Hit
+                || response.result.reason == Some(Reason::OtherMember)
+                    && response.head.headers().contains_key(AGE);
+            if !is_hit {
+                return Some(response);
+            }
+            // The cache does not revalidate a fresh page that has no validator.
+            drop(response);
+            let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+            self.source.bypass(&self.mirrors.cache, &Arc::new(request)).await.ok_or_log(failure)
+        };
+        let Ok(Some(response)) = timeout(CONFIRM_TIMEOUT, fetch).await else { return };
+        if is_from_backup(&response.head) {
+            return;
+        }
         let reason = response.result.reason;
         let listing = if self.is_gone(&response.head, reason) {
             Some(PageListing::gone())
@@ -117,7 +145,12 @@ impl MirrorHandler<'_> {
             None
         };
         let Some(listing) = listing else { return };
-        let mut changes = self.doubts(records, &listing).await.own;
+        self.follow(records, &listing).await;
+    }
+
+    /// Has the ledger follow a page that the service has just sent.
+    async fn follow(&self, records: &RecordReader<'_>, listing: &PageListing) {
+        let mut changes = self.doubts(records, listing).await.own;
         // A service may also answer 404 to a login that it has revoked.
         if listing.is_gone && self.mirror_request.credentials.is_some() {
             changes.clear();
@@ -146,9 +179,12 @@ impl MirrorHandler<'_> {
                         false
                     }
                     _ if was_public || !is_withdrawn => true,
-                    (false, is_imported) => is_imported && listing.dates(&artifact.version),
+                    (false, true) => listing.dates(&artifact.version),
+                    // Earlier releases noted no readers. A private package may answer 404 here.
+                    (false, false) => file.readers.is_unknown() && !listing.is_gone,
                     (true, is_imported) => {
                         !is_imported
+                            && !file.readers.is_unknown()
                             && !file.readers.needed_no_login()
                             && records.may_read_any(artifact, file).await
                     }
@@ -167,14 +203,24 @@ impl MirrorHandler<'_> {
 
     /// The records of the service's versions that belong on the requested page.
     fn described_by_page<'r>(&self, records: &'r RecordReader<'_>) -> Vec<&'r StoredRecord> {
-        let path = &self.mirror_request.located.place.path;
-        // npm's `NAME/TAG` has one version only.
-        let is_whole = path.ends_with('/')
-            || path.ends_with("/index.html")
-            || percent_encoding::percent_decode_str(path).eq(records.name.repository.bytes());
-        let Some(page) = self.empty_page(records).filter(|_| is_whole) else { return Vec::new() };
+        let place = &self.mirror_request.located.place;
+        let Some(page) = self.empty_page(records) else { return Vec::new() };
         let mut all = records.all();
         all.retain(|record| !record.artifact.is_own && page.lists(&record.artifact));
+        // Clients choose the URL, and a 404 for another path, query or host says nothing about the package.
+        let is_own_page = all
+            .first()
+            .and_then(|record| records.kind.rules().list_path(&record.artifact))
+            .and_then(|path| self.reader().locate_anywhere(&path))
+            .is_some_and(|listed| {
+                let listed = &listed.located.place;
+                let decoded = percent_encoding::percent_decode_str;
+                (&listed.host, &listed.query) == (&place.host, &place.query)
+                    && decoded(&listed.path).eq(decoded(&place.path))
+            });
+        if !is_own_page {
+            all.clear();
+        }
         all
     }
 
@@ -184,6 +230,11 @@ impl MirrorHandler<'_> {
             || reason == Some(Reason::OriginError)
                 && self.mirrors.cache.take_disappearance(&self.page_key())
     }
+}
+
+/// A backup origin may lag behind the service.
+fn is_from_backup(head: &Response<()>) -> bool {
+    head.extensions().get::<FromBackup>().is_some()
 }
 
 fn is_current_page(head: &Response<()>, reason: Option<Reason>) -> bool {
