@@ -34,6 +34,7 @@ use crate::mirror::document_reader::DocumentError;
 use crate::mirror::for_buckets::StoredFileFilter;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
+use crate::mirror::local::{answer_without_origin, refuse};
 use crate::mirror::page_spans::PageSpanCache;
 use crate::mirror::pulls::PullTable;
 use crate::mirror::query::is_query;
@@ -43,7 +44,6 @@ use crate::mirror::transfer::{
     BUNDLE_CALL_HEADER, BundleOperator, HolderClient, TransferError, TransferMirror,
     handle_member_call,
 };
-use crate::mirror::visit::{answer_without_origin, refuse};
 use crate::mirror::xet::service::{XetService, xet_request};
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};

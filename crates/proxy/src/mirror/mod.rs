@@ -20,6 +20,7 @@
 //! public links (`present.rs`). `learn.rs` prefetches the file lists and names needed during an outage. `visit/substitutes.rs` builds
 //! fallback responses from these and from artifact records (`recorded.rs`). Fallbacks use the client's own cache keys (`reader.rs`), so
 //! they expose nothing that the client could not request itself.
+mod aliases;
 mod ask;
 pub(crate) mod audits;
 mod centre_probe;
@@ -44,6 +45,7 @@ pub(crate) mod lfs;
 mod lfs_links;
 mod links;
 mod lists;
+pub(crate) mod local;
 mod made_pages;
 mod media_type;
 mod member_links;
@@ -60,6 +62,7 @@ mod recorded;
 mod redirects;
 mod renamed;
 mod resolve;
+mod response;
 mod revoked;
 mod scopes;
 mod seeded;

@@ -3,14 +3,12 @@
 pub(super) mod any_host;
 pub(super) mod forms;
 pub(super) mod known;
-mod local;
 mod named_body;
 mod one_body;
 mod own;
 mod pages;
 mod passed;
 mod registry;
-mod response;
 mod rules;
 pub(super) mod substitutes;
 
@@ -22,16 +20,16 @@ use http::header::{ACCEPT, CACHE_CONTROL, RANGE, VARY};
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{FreshnessClass, Origin, Preset, StorageForm};
 
-pub(crate) use self::local::{answer_without_origin, refuse};
 use self::passed::BypassHandler;
-use self::response::{as_client, finish, local_response};
 use super::fields::{is_outage, stale_seconds};
 use super::hot::{MirrorHit, ResponseDependencies};
 use super::keys::{self, select_headers};
+use super::local::{answer_without_origin, refuse};
 use super::member_links::answer_with_link;
 use super::pulls::Pull;
 use super::reader::MirrorReader;
 use super::recorded::RecordReader;
+use super::response::{as_client, finish, local_response};
 use super::steps::{MirrorResult, StepSource};
 use super::{former, renamed};
 use crate::cache::response::ProxyResponse;

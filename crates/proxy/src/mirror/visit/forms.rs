@@ -8,13 +8,13 @@ use straightway_mirrors::record::is_abbreviated;
 
 use super::MirrorHandler;
 use super::any_host::unrewritten_request;
-use super::response::local_response;
 use super::substitutes::is_valid_for_all_clients;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::keys;
 use crate::mirror::made_pages::OtherFormatEtag;
 use crate::mirror::reader::NodePath;
+use crate::mirror::response::local_response;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::records::Revocation;

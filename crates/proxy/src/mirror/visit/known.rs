@@ -12,12 +12,12 @@ use straightway_caching::CacheStatus;
 use straightway_mirrors::{HubQuery, HubRepository, HubRequest, StorageForm, UpstreamLocation};
 
 use super::MirrorHandler;
-use super::response::{as_client, grants_access, join_name_and_body, set_body};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 use crate::mirror::former;
 use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::{as_client, grants_access, join_name_and_body, set_body};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;

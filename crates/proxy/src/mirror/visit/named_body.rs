@@ -6,11 +6,11 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::StorageForm;
 
-use super::response::{as_client, grants_access, join_name_and_body};
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::early_bodies::{WHOLE_RANGE, early_key};
 use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::response::{as_client, grants_access, join_name_and_body};
 use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
 use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId};

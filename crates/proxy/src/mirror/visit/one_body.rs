@@ -9,11 +9,11 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
 use super::MirrorHandler;
-use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::reader::NodePath;
+use crate::mirror::response::grants_access;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
     DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, parse_header,

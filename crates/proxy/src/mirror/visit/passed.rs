@@ -11,7 +11,6 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::range::{Decision, decide};
 use straightway_mirrors::{HubRequest, Preset, raw_pointer, raw_to_resolve_path};
 
-use super::response::{as_client, finish, local_response, set_body};
 use super::{
     MirrorResult, OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT,
     indicates_outage, is_found, locate,
@@ -22,6 +21,7 @@ use crate::logged::LoggedResult as _;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::{as_client, finish, local_response, set_body};
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::ranges::content_range;

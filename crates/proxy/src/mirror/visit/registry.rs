@@ -7,12 +7,12 @@ use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list,
 
 use super::MirrorHandler;
 use super::known::to_stale_response;
-use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::reader::ReadFailure;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::grants_access;
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, SharedBodyId, parse_header};
 
 /// Maximum size of a cached tag list, referrers list or manifest that is read into memory.

@@ -16,14 +16,15 @@ use straightway_mirrors::record::{RecordKind, RecordReason, ReleaseList};
 use straightway_mirrors::{Preset, RequestedArtifact, Resource, StorageForm, UpstreamLocation};
 
 use self::dates::copy_of;
-use super::response::{as_client, local_response};
-use super::{locate, refuse};
+use super::locate;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::fields::forbid_storing;
 use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::local::refuse;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::{as_client, local_response};
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{MirrorResult, StepSource};
 use crate::reason::Reason;

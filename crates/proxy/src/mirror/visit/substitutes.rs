@@ -137,7 +137,8 @@ impl MirrorHandler<'_> {
         };
         if self.may_differ_from_service()
             && let Ok(response) = &result
-            && self.note_withdrawals(&response.head, response.result.reason).boxed().await
+            && let outcome = (response.result.served, response.result.reason)
+            && self.note_withdrawals(&response.head, outcome).boxed().await
         {
             result = self.resolve_and_send().boxed().await;
         }

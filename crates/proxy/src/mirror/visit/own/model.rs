@@ -13,8 +13,8 @@ use crate::cache::response::ProxyResponse;
 use crate::mirror::lfs::{Cause, read_all};
 use crate::mirror::query::is_query;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::as_client;
 use crate::mirror::steps::MirrorResult;
-use crate::mirror::visit::response::as_client;
 use crate::route::spelling;
 use crate::upstream::{OriginError, RequestBody};
 

@@ -7,9 +7,9 @@ use super::{NOT_FOUND_MESSAGE, OwnVisit, listed_versions, mark_as_derived, own_v
 use crate::cache::response::CacheResult;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::finish;
 use crate::mirror::steps::MirrorResult;
 use crate::mirror::visit::MirrorHandler;
-use crate::mirror::visit::response::finish;
 use crate::reason::Reason;
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, parse_header};
 use crate::route::LocatedResource;

@@ -9,10 +9,11 @@ use tokio::time::timeout;
 
 use super::RuledVisit;
 use crate::clock::now_ms;
+use crate::mirror::local::refuse;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::local_response;
 use crate::mirror::steps::MirrorResult;
-use crate::mirror::visit::response::local_response;
-use crate::mirror::visit::{SILENT_ORIGIN_TIMEOUT, refuse};
+use crate::mirror::visit::SILENT_ORIGIN_TIMEOUT;
 use crate::reason::Reason;
 use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::route::Release;

@@ -18,12 +18,12 @@ use crate::clock::now_ms;
 use crate::mirror::fields::is_pnpm;
 use crate::mirror::hot::{ResponseDependencies, RewrittenFromStore};
 use crate::mirror::keys::select_headers;
+use crate::mirror::local::refuse;
 use crate::mirror::made_pages::{FilterOutcome, FilteredPage, PageSource};
 use crate::mirror::media_type::{HTML, is_html};
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::{as_client, set_body};
 use crate::mirror::steps::MirrorResult;
-use crate::mirror::visit::refuse;
-use crate::mirror::visit::response::{as_client, set_body};
 use crate::reason::Reason;
 use crate::route::{RefusalEnd, Release};
 
