@@ -16,13 +16,6 @@ use straightway_proxy::probe::{CacheQuery, CacheQueryResponse};
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCall {
-    /// Asks the member to apply the keeps (entries that protect files from eviction) in the Raft log. Only members that run an earlier
-    /// release send this call.
-    Follow {
-        /// The names of the eviction protection entries (keeps) that the caller wants applied. This release ignores the list and applies
-        /// the whole Raft log.
-        names: Vec<String>,
-    },
     /// Asks the member to wait until its pending response writes have finished.
     Stores,
     /// Asks what the member has stored under each of the given key prefixes.
@@ -99,12 +92,6 @@ impl MemberCall {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberAnswer {
-    /// The member has applied as much of the Raft log as it could.
-    Follow {
-        /// An error message if the member's cache has refused to protect the requested files from eviction. Only earlier releases set this
-        /// field.
-        refusal: Option<String>,
-    },
     /// The member's pending response writes have finished, or the wait has timed out.
     Stores,
     /// A summary of the member's stored responses under each requested key prefix.

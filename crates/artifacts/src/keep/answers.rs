@@ -42,10 +42,6 @@ impl Keeps {
         let members = &self.members;
         let call_error = |error: KeepError| CallError(error.to_string());
         Ok(match call {
-            MemberCall::Follow { .. } => {
-                self.ledger.catch_up().await;
-                MemberAnswer::Follow { refusal: None }
-            }
             MemberCall::LedgerStatus => self.ledger.handle_status_call()?,
             MemberCall::LedgerCopy => self.ledger.handle_copy_call().await?,
             MemberCall::Stores => {

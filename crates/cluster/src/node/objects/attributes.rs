@@ -1,8 +1,8 @@
 //! Object attributes: opaque metadata that members store with each copy of a body, outside the Raft log.
 //!
 //! A member that receives a copy of a body fetches the attributes from the sender, or from any member that has a copy. A flag in the object
-//! ID says whether the object has attributes, so members never ask for attributes that do not exist. Older releases store copies without
-//! attributes and reject the request. A reader of such a copy asks the other members that have the object.
+//! ID says whether the object has attributes, so members never ask for attributes that do not exist. A reader of a copy that lacks its
+//! attributes asks the other members that have the object.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,10 +113,7 @@ impl AttributeExchange {
         };
         let timeout_error =
             ClusterError::Timeout { what: "the attributes of an object", waited: FETCH_TIMEOUT };
-        let attributes = match timeout(FETCH_TIMEOUT, request).await.unwrap_or(Err(timeout_error)) {
-            Err(ClusterError::Refused { reason }) if is_from_older_release(&reason) => Bytes::new(),
-            result => result?,
-        };
+        let attributes = timeout(FETCH_TIMEOUT, request).await.unwrap_or(Err(timeout_error))?;
         if attributes.len() > MAX_ATTRIBUTES_BYTES {
             let reason =
                 format!("{} bytes where {MAX_ATTRIBUTES_BYTES} are allowed", attributes.len());
@@ -172,11 +169,6 @@ impl AttributeExchange {
     }
 }
 
-/// Whether the error message `refusal` comes from an older release that lacks the attributes RPC, and so stores no attributes.
-fn is_from_older_release(refusal: &str) -> bool {
-    refusal.contains(&format!("there is no {:?}", methods::ATTRIBUTES))
-}
-
 fn decode(payload: &[u8]) -> Result<ObjectId, ClusterError> {
     let id_bytes = payload.try_into().map_err(|_| ClusterError::Invalid {
         what: "a question after attributes",
@@ -214,15 +206,6 @@ mod tests {
                 prop_assert_ne!(payload.len(), 16);
             }
         }
-    }
-
-    #[test]
-    fn only_a_member_that_does_not_know_the_question_has_no_attributes() {
-        // As version 0.1 puts it.
-        assert!(is_from_older_release(
-            r#"refused: there is no "attributes"; is the other node newer?"#
-        ));
-        assert!(!is_from_older_release("this node is being stopped"));
     }
 
     #[test]

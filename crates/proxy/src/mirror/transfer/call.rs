@@ -47,8 +47,6 @@ pub enum HolderCall {
         /// The number of matching responses to skip, so that the caller can read each variant in turn.
         skip: usize,
     },
-    /// Check whether the response is kept (protected from eviction). Only members running the previous release send this call.
-    IsKept,
     /// Check that the cache has room for `bytes`, in addition to the files that are protected from eviction. Also check that it accepts a
     /// single file of `longest` bytes.
     Room {

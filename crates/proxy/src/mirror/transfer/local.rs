@@ -77,7 +77,6 @@ pub(super) async fn run(
                 Err(TransferError::DamagedInTransit(path.to_owned()))
             };
         }
-        HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(empty_body)),
         HolderCall::Room { bytes, longest: max_file_len } => {
             return check_capacity(mirrors, request, *bytes, *max_file_len).map(|()| None);
         }

@@ -4,13 +4,12 @@
 //! transfer connection instead, so that they do not delay other calls. A bulk call has no prefix, and its response is one line of JSON,
 //! optionally followed by an object's bytes.
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
-use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use straightway_artifacts::LocalMember;
@@ -20,12 +19,13 @@ use straightway_cluster::{Cluster, ClusterError, StoreError};
 use straightway_proxy::ProxyCall;
 
 use super::parts::{self, BufferedResponses};
-use super::previous;
 use crate::certificate::ServedCertificate;
 
-/// The prefix that marks a cluster message as a [`MemberCall`] in the current encoding. A member running the previous release rejects such
-/// a message with [`previous::UNKNOWN_REQUEST_MESSAGE`].
+/// The prefix that marks a cluster message as a [`MemberCall`].
 const CALL_PREFIX: &[u8] = b"call ";
+/// The prefix of the calls about keeps from a member that is too old for a rolling upgrade.
+const TOO_OLD_PREFIX: &[u8] = b"keep ";
+const TOO_OLD_MESSAGE: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
 /// Maximum size of the JSON line that starts a bulk transfer response.
 const MAX_LINE_BYTES: usize = 256 << 20;
 /// A longer response is parsed on another thread, because it would delay the other tasks.
@@ -41,19 +41,13 @@ pub(super) async fn call(
     if matches!(call, MemberCall::Holdings(_) | MemberCall::Object(_)) {
         return pull(cluster, member, &call).await;
     }
-    // Each part of the response gets its own timeout. A retry in the previous release's encoding shares the first part's deadline.
-    let deadline = &Mutex::new(Instant::now() + timeout);
-    let send = |message| async move {
-        let remaining = deadline.lock().saturating_duration_since(Instant::now());
-        let part = cluster.ask(member, message, remaining).await.map_err(to_call_error)?;
-        *deadline.lock() = Instant::now() + timeout;
-        Ok(part)
-    };
+    // Each part of the response gets its own timeout.
+    let send =
+        |message| async move { cluster.ask(member, message, timeout).await.map_err(to_call_error) };
     exchange(&call, send).await
 }
 
-/// Sends `call`, and retries in the previous release's encoding if the member does not understand the current encoding. `send` delivers one
-/// message and returns the reply.
+/// Sends `call` and fetches all parts of its response. `send` delivers one message and returns the reply.
 async fn exchange<F>(
     call: &MemberCall,
     send: impl Fn(Bytes) -> F,
@@ -61,21 +55,14 @@ async fn exchange<F>(
 where
     F: Future<Output = Result<Bytes, CallError>>,
 {
-    match send([CALL_PREFIX, &encode(call)?].concat().into()).await {
-        Ok(first_part) => {
-            let json = parts::reassemble(first_part, send).await?;
-            let is_short = json.len() <= MAX_INLINE_BYTES;
-            let parse = move || MemberAnswer::from_json(&json).map_err(|error| unreadable(&error));
-            if is_short {
-                parse()
-            } else {
-                tokio::task::spawn_blocking(parse).await.map_err(|_| "this node is stopping")?
-            }
-        }
-        Err(CallError(reason)) if reason.contains(previous::UNKNOWN_REQUEST_MESSAGE) => {
-            previous::exchange(call, send).await
-        }
-        Err(error) => Err(error),
+    let first_part = send([CALL_PREFIX, &encode(call)?].concat().into()).await?;
+    let json = parts::reassemble(first_part, send).await?;
+    let is_short = json.len() <= MAX_INLINE_BYTES;
+    let parse = move || MemberAnswer::from_json(&json).map_err(|error| unreadable(&error));
+    if is_short {
+        parse()
+    } else {
+        tokio::task::spawn_blocking(parse).await.map_err(|_| "this node is stopping")?
     }
 }
 
@@ -192,15 +179,7 @@ where
     if let Ok(request) = serde_json::from_slice(message) {
         return Some(long_responses.later_part(&request));
     }
-    let call = match previous::decode_call(message)? {
-        Ok(call) => call,
-        Err(error) => return Some(Err(error)),
-    };
-    let is_certificate = matches!(call, MemberCall::Proxy(ProxyCall::Certificate));
-    Some(match answer(call).await {
-        Ok(answer) => previous::encode_response(answer, is_certificate, long_responses).await,
-        Err(error) => Err(error),
-    })
+    message.starts_with(TOO_OLD_PREFIX).then(|| Err(TOO_OLD_MESSAGE.into()))
 }
 
 /// A chunk stream that is sent to another member without hashing the whole content. Per-chunk checksums already protect the data, both on
@@ -248,66 +227,23 @@ mod tests {
 
     use super::*;
 
-    /// Calls and answers in today's JSON, and as the bytes that the previous release sends and expects.
-    const EXCHANGES: [(&str, &str, &str, &str); 13] = [
-        (
-            r#"{"follow":{"names":["a"]}}"#,
-            r#"{"follow":{"refusal":"full"}}"#,
-            r#"keep {"follow":{"names":["a"]}}"#,
-            r#"{"refusal":"full","contents":[],"keys":[],"losses":[],"cursor":null}"#,
-        ),
-        (
-            r#""stores""#,
-            r#""stores""#,
-            r#"keep "stores""#,
-            r#"{"refusal":null,"contents":[],"keys":[],"losses":[],"cursor":null}"#,
-        ),
-        (
-            r#"{"content":{"stems":[]}}"#,
-            r#"{"content":[]}"#,
-            r#"keep {"content":{"stems":[]}}"#,
-            r#"{"refusal":null,"contents":[],"keys":[],"losses":[],"cursor":null}"#,
-        ),
-        (
-            r#""losses""#,
-            r#"{"losses":[{"name":"a","files":1,"bytes":2,"is_unrouted":false}]}"#,
-            r#"keep "losses""#,
-            r#"{"refusal":null,"contents":[],"keys":[],"losses":[{"name":"a","files":1,"bytes":2,"is_unrouted":false}],"cursor":null}"#,
-        ),
-        (
-            r#"{"tagged":{"tag":"t","cursor":3}}"#,
-            r#"{"tagged":{"keys":["k"],"cursor":9}}"#,
-            r#"keep {"tagged":{"tag":"t","cursor":3}}"#,
-            r#"{"refusal":null,"contents":[],"keys":["k"],"losses":[],"cursor":9}"#,
-        ),
+    /// Calls and answers in the JSON that the previous release sends and expects.
+    const EXCHANGES: [(&str, &str); 12] = [
+        (r#""stores""#, r#""stores""#),
+        (r#"{"content":{"stems":[]}}"#, r#"{"content":[]}"#),
+        (r#""losses""#, r#"{"losses":[{"name":"a","files":1,"bytes":2,"is_unrouted":false}]}"#),
+        (r#"{"tagged":{"tag":"t","cursor":3}}"#, r#"{"tagged":{"keys":["k"],"cursor":9}}"#),
         (
             r#"{"offer":[]}"#,
             r#"{"offer":{"capacity":{"bytes":5,"region_size":1},"copies":3,"secrets":[]}}"#,
-            r#"keep {"offer":[]}"#,
-            r#"{"capacity":{"bytes":5,"region_size":1},"copies":3,"secrets":[]}"#,
         ),
-        (
-            r#"{"pass":{"number":1,"names":null,"leaving":2}}"#,
-            r#"{"pass":null}"#,
-            r#"keep {"pass":{"number":1,"names":null,"leaving":2}}"#,
-            "null",
-        ),
-        (r#""flush""#, r#"{"flush":true}"#, r#"keep "flush""#, "true"),
-        (
-            r#""shortages""#,
-            r#"{"shortages":{"a":{"replicas":1,"wanted":3,"lacks_room":true}}}"#,
-            r#"keep "shortages""#,
-            r#"{"a":{"replicas":1,"wanted":3,"lacks_room":true}}"#,
-        ),
-        (
-            r#"{"inventory":{"probes":[]}}"#,
-            r#"{"inventory":{"probes":[]}}"#,
-            r#"{"inventory":{"probes":[]}}"#,
-            "\0\0\0\0\0\0\0\0\x0d\0\0\0\0\0\0\0{\"probes\":[]}",
-        ),
-        (r#"{"proxy":"stripes"}"#, r#"{"proxy":{"slice_len":1}}"#, "stripes", r#"{"slice_len":1}"#),
-        (r#"{"proxy":"certificate"}"#, r#"{"proxy":[68,69,82]}"#, "certificate", "DER"),
-        (r#"{"proxy":{"revoke":{"ends":[]}}}"#, r#"{"proxy":null}"#, r#"revoke {"ends":[]}"#, ""),
+        (r#"{"pass":{"number":1,"names":null,"leaving":2}}"#, r#"{"pass":null}"#),
+        (r#""flush""#, r#"{"flush":true}"#),
+        (r#""shortages""#, r#"{"shortages":{"a":{"replicas":1,"wanted":3,"lacks_room":true}}}"#),
+        (r#"{"inventory":{"probes":[]}}"#, r#"{"inventory":{"probes":[]}}"#),
+        (r#"{"proxy":"stripes"}"#, r#"{"proxy":{"slice_len":1}}"#),
+        (r#"{"proxy":"certificate"}"#, r#"{"proxy":[68,69,82]}"#),
+        (r#"{"proxy":{"revoke":{"ends":[]}}}"#, r#"{"proxy":null}"#),
     ];
 
     fn parse<T: DeserializeOwned>(json: &str) -> T {
@@ -332,29 +268,15 @@ mod tests {
     #[tokio::test]
     async fn members_of_both_releases_understand_each_other() {
         let held = BufferedResponses::default();
-        for (call, answer, previous_call, previous_answer) in EXCHANGES {
+        for (call, answer) in EXCHANGES {
             let received =
                 exchange(&parse(call), |message| today(message, &held, call, answer)).await;
             assert_eq!(json!(received.expect(call)), parse::<Value>(answer));
-
-            let previous_member = |message: Bytes| {
-                let is_known = message == previous_call;
-                ready(
-                    is_known
-                        .then(|| previous_answer.into())
-                        .ok_or(previous::UNKNOWN_REQUEST_MESSAGE.into()),
-                )
-            };
-            let received = exchange(&parse(call), previous_member).await;
-            assert_eq!(json!(received.expect(call)), parse::<Value>(answer));
-
-            let reply = today(previous_call.into(), &held, call, answer).await;
-            assert_eq!(reply.expect(call), previous_answer);
         }
     }
 
     #[tokio::test]
-    async fn only_the_previous_release_gets_a_long_list_cut_off() {
+    async fn a_long_list_arrives_whole() {
         let held = BufferedResponses::default();
         let names = (0..5000).map(|number| format!("huggingface:org/model-{number:060}"));
         let loss = |name| json!({ "name": name, "files": 1, "bytes": 1, "is_unrouted": false });
@@ -366,8 +288,6 @@ mod tests {
             let received =
                 exchange(&parse(call), |message| today(message, &held, call, &text)).await;
             assert!(json!(received.expect(call)) == answer);
-            let reply = today(format!("keep {call}").into(), &held, call, &text).await.expect(call);
-            assert!(reply.len() > 1000 && serde_json::from_slice::<Value>(&reply).is_ok());
         }
     }
 
@@ -380,6 +300,6 @@ mod tests {
         assert_eq!(reply(r#"{"usage":{"prefix":"","host":""}}"#).await, None);
         let refusal = async |message| reply(message).await.expect("a call").expect_err("refused").0;
         assert!(refusal(r#"call "later""#).await.contains("upgrade it"));
-        assert!(refusal(r#"keep {"room":{"bytes":1}}"#).await.contains("stop the whole cluster"));
+        assert!(refusal(r#"keep {"offer":[]}"#).await.contains("stop the whole cluster"));
     }
 }

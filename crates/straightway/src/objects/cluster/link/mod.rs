@@ -6,11 +6,9 @@
 //! | `records.rs` | each record is an object of the cluster, under a key that no client can name |
 //! | `calls.rs` | the encoding of calls and answers, on both sides |
 //! | `parts.rs` | answers that are longer than one message |
-//! | `previous.rs` | the encodings of the previous release, for a rolling upgrade |
 mod calls;
 mod member;
 mod parts;
-mod previous;
 mod records;
 
 pub(super) use calls::{CallServer, to_call_error};
