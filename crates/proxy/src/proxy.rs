@@ -475,17 +475,17 @@ impl Proxy {
                     Ok(json!(StripeOffer { slice_len, room_bytes, decodes_gzip: true }))
                 }
                 ProxyCall::Certificate => return None,
-                ProxyCall::Revoke(keys) => match serde_json::from_value(keys) {
-                    Ok(keys) => {
-                        self.cache.revoke_locally(&keys).await;
-                        Ok(Value::Null)
-                    }
-                    Err(error) => Err(error),
-                },
+                ProxyCall::Revoke(revocation) => {
+                    self.cache.revoke_locally(&revocation).await;
+                    Ok(Value::Null)
+                }
                 ProxyCall::CommitPin(call) => self.commit_pins.handle_member_call(call),
-                ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
-                ProxyCall::Index(note) => self.mirrors.index_versions.handle_member_call(note),
-                ProxyCall::XetLedger(page) => self.xet.handle_member_call(page),
+                ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(*sums),
+                ProxyCall::Index(note) => {
+                    self.mirrors.index_versions.handle_member_call(&note);
+                    Ok(Value::Null)
+                }
+                ProxyCall::XetLedger(page) => self.xet.handle_member_call(*page),
             };
             reply.ok_or_log("a member's call is malformed")
         })

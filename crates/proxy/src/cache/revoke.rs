@@ -42,7 +42,7 @@ impl HttpCache {
         let has_matches = self.remove_revoked(&revocation).await;
         let members = self.members();
         if let Some(members) = members {
-            members.notify_holders(ProxyCall::Revoke(serde_json::json!(revocation))).await;
+            members.notify_holders(ProxyCall::Revoke(revocation.clone())).await;
         }
         let has_offline_cache = members.is_some_and(Peers::has_unreachable_member)
             || self.store.may_have_offline_disk();

@@ -9,8 +9,6 @@ use futures_util::future::join_all;
 use http::header::{AGE, AUTHORIZATION, DATE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use straightway_mirrors::IndexedFile;
 use tokio::time::{Instant, timeout};
 
@@ -20,6 +18,7 @@ use crate::changes::{ChangeCounter, ChangeSnapshot};
 use crate::clock::now_ms;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
+use crate::payloads::index::IndexNotification;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parse_header;
@@ -115,46 +114,6 @@ pub(super) struct ServedIndex {
     family_entries: Box<[u64]>,
 }
 
-/// The message by which a member reports that a client has received an index.
-#[derive(Serialize, Deserialize)]
-pub(super) struct IndexNotification {
-    route: String,
-    login: Option<Vec<u8>>,
-    families: Vec<String>,
-    page: IndexPage,
-    validator: Option<Vec<u8>>,
-    date: Option<Vec<u8>>,
-    age_seconds: Option<u64>,
-    is_from_origin: bool,
-    is_stale: bool,
-}
-
-impl IndexNotification {
-    pub(super) fn new(
-        client_request: &ProxyRequest,
-        families: Vec<String>,
-        page: IndexPage,
-        response: &ProxyResponse,
-    ) -> Self {
-        let headers = response.head.headers();
-        let served = response.result.served;
-        let (route, credentials) = route_and_credentials(client_request);
-        let [credentials, validator, date] = [credentials, validator(headers), headers.get(DATE)]
-            .map(|value| value.map(|value| value.as_bytes().to_vec()));
-        Self {
-            route: route.to_owned(),
-            login: credentials,
-            families,
-            page,
-            validator,
-            date,
-            age_seconds: parse_header(headers, &AGE),
-            is_from_origin: served.waits_for_origin(),
-            is_stale: served == ProxyCacheOutcome::Stale,
-        }
-    }
-}
-
 impl ServedIndex {
     /// Whether the index was served so recently that its client may still request the files of this version.
     pub(super) fn is_recently_served(&self) -> bool {
@@ -191,7 +150,7 @@ impl IndexVersionTracker {
         recorded_index.is_new = false;
         recorded_index.next_notify_in = remaining.or(Some(NOTIFY_INTERVAL));
         if remaining.is_none_or(|remaining| remaining.is_zero()) {
-            let call = ProxyCall::Index(json!(note));
+            let call = ProxyCall::Index(Box::new(note.clone()));
             let calls =
                 members.other_ids().into_iter().map(|id| members.call_member(id, call.clone()));
             drop(timeout(NOTIFY_TIMEOUT, join_all(calls)).await);
@@ -226,10 +185,9 @@ impl IndexVersionTracker {
         &self.family_changes.0[usize::try_from(slot).unwrap_or_default()]
     }
 
-    /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]). Fails if `note` cannot be parsed.
-    pub(crate) fn handle_member_call(&self, note: Value) -> serde_json::Result<Value> {
-        self.apply(&serde_json::from_value(note)?);
-        Ok(Value::Null)
+    /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]).
+    pub(crate) fn handle_member_call(&self, note: &IndexNotification) {
+        self.apply(note);
     }
 
     /// Records a served index in this node's tables, and returns its [`ServedIndex::id`] and tracking state. Returns `None` if the index
@@ -348,6 +306,30 @@ impl IndexVersionTracker {
         indexes
             .retain(|index| (&index.page.path, &index.page.accept) != (&page.path, &page.accept));
         indexes
+    }
+}
+
+pub(super) fn index_notification(
+    client_request: &ProxyRequest,
+    families: Vec<String>,
+    page: IndexPage,
+    response: &ProxyResponse,
+) -> IndexNotification {
+    let headers = response.head.headers();
+    let served = response.result.served;
+    let (route, credentials) = route_and_credentials(client_request);
+    let [credentials, validator, date] = [credentials, validator(headers), headers.get(DATE)]
+        .map(|value| value.map(|value| value.as_bytes().to_vec()));
+    IndexNotification {
+        route: route.to_owned(),
+        login: credentials,
+        families,
+        page,
+        validator,
+        date,
+        age_seconds: parse_header(headers, &AGE),
+        is_from_origin: served.waits_for_origin(),
+        is_stale: served == ProxyCacheOutcome::Stale,
     }
 }
 

@@ -24,7 +24,7 @@ use super::hot::ResponseDependencies;
 use super::index_tables::{IndexSource, read_table};
 use super::keys;
 use super::reader::{ReadFailure, internal_request};
-use super::served::{IndexNotification, IndexSearchResult, ServedIndex, route_and_credentials};
+use super::served::{IndexSearchResult, ServedIndex, index_notification, route_and_credentials};
 use super::service::MirrorService;
 use super::steps::{MirrorResult, StepSource};
 use super::visit::MirrorHandler;
@@ -118,7 +118,7 @@ impl MirrorService {
                 self.drop_replaced_table(index_of(client_request, &page), &response);
                 let page_to_refresh =
                     (ties.duty == Some(PathAction::RefreshIndexedFiles)).then(|| page.clone());
-                let note = IndexNotification::new(client_request, ties.describes, page, &response);
+                let note = index_notification(client_request, ties.describes, page, &response);
                 let members = self.members();
                 if let Some(recorded_index) = self.index_versions.record_served(note, members).await
                 {

@@ -6,6 +6,12 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::payloads::commit_pin::CommitPinCall;
+use crate::payloads::index::IndexNotification;
+use crate::payloads::range_sums::RangeSumsCall;
+use crate::payloads::xet::XetLedgerCall;
+use crate::records::Revocation;
+
 /// Another member of the cluster.
 #[derive(Debug, Clone)]
 pub struct PeerMember {
@@ -30,8 +36,8 @@ pub enum PurgeScope {
     Prefix,
 }
 
-/// An RPC between the proxies of two cluster members. Arguments and results are JSON values whose format the caller's layer defines.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// An RPC between the proxies of two cluster members. A result does not name its call, so it is a JSON value that the caller parses.
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProxyCall {
     /// Asks whether the member accepts slices of large bodies that are spread across the cluster, and how much space it has for them.
@@ -39,15 +45,15 @@ pub enum ProxyCall {
     /// Requests the TLS certificate of the member's data listener. The server program answers with the DER bytes as a JSON array.
     Certificate,
     /// Tells the member that some credentials have lost access, so that it drops the responses cached for them.
-    Revoke(Value),
+    Revoke(Revocation),
     /// Notifies the member that a package index was served to a client.
-    Index(Value),
+    Index(Box<IndexNotification>),
     /// Exchanges the checksums of a file's download ranges in Xet, Hugging Face's chunked download protocol. Xet calls these ranges terms.
-    XetLedger(Value),
+    XetLedger(Box<XetLedgerCall>),
     /// Reads or sets the commit to which a branch is pinned for one client.
-    CommitPin(Value),
+    CommitPin(CommitPinCall),
     /// Shares the checksums of byte ranges that were sent to clients before the whole file was verified.
-    RangeSums(Value),
+    RangeSums(Box<RangeSumsCall>),
 }
 
 /// One member's view of its cluster.
@@ -117,5 +123,47 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     /// change.
     fn purge_softly<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn calls_have_the_json_of_the_previous_release() {
+        let page = json!({ "target": "/pypi/simple/a/", "path": "simple/a/", "accept": "" });
+        let note = json!({
+            "route": "r", "login": [1], "families": ["a"], "page": page, "validator": null, "date": null, "age_seconds": 3,
+            "is_from_origin": true, "is_stale": false
+        });
+        let tokens = json!({ "after_ms": null, "earlier": [7] });
+        let checksums = json!({
+            "round": 1, "numbers": [2], "dormant": [], "tokens": tokens, "known": 1, "from": 0, "chain": [u64::MAX], "wanted": 0,
+            "claim": { "Candidate": 5 }
+        });
+        let hash = [9_u8; 32];
+        let refusal = json!({ "secs": 1, "nanos": 2 });
+        let summary =
+            json!({ "is_open": true, "has_sent_end": false, "refusal": refusal, "claim": null });
+        for call in [
+            json!({ "revoke": { "prefixes": ["a"], "ends": ["b"], "hub_root": null } }),
+            json!({ "index": note }),
+            json!({ "xet_ledger": ["file", 100, checksums] }),
+            json!({ "commit_pin": [["192.0.2.1", hash], { "id": "c", "date_seconds": 4 }] }),
+            json!({ "commit_pin": [[null, hash], null] }),
+            json!({ "range_sums": [[1, 2], summary, { "first": 0, "sums": [3], "are_right": true }] }),
+        ] {
+            let parsed: ProxyCall = serde_json::from_str(&call.to_string()).expect("a call");
+            assert_eq!(json!(parsed), call);
+        }
+    }
+
+    #[test]
+    fn a_call_may_have_unknown_fields_and_lack_optional_ones() {
+        let call = r#"{"revoke":{"prefixes":[],"ends":[],"later":1}}"#;
+        assert!(serde_json::from_str::<ProxyCall>(call).is_ok());
     }
 }

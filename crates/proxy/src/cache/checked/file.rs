@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use http::{Extensions, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,6 +18,7 @@ use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
+use crate::payloads::range_sums::RangeSumsCall;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::range_tracker::{
     BlockChecksums, MAX_CHECKSUMS_PER_CALL, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
@@ -50,11 +51,9 @@ pub(super) struct CheckedFile {
 struct FileVerificationTask(CheckedFile);
 
 impl HttpCache {
-    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. Fails if `payload` is
-    /// malformed.
-    pub(crate) fn merge_range_sums(&self, payload: Value) -> serde_json::Result<Value> {
-        let (name, peer_state, sums): (RangeTrackerId, RangeTrackerSummary, BlockChecksums) =
-            serde_json::from_value(payload)?;
+    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state.
+    pub(crate) fn merge_range_sums(&self, call: RangeSumsCall) -> serde_json::Result<Value> {
+        let RangeSumsCall(name, peer_state, sums) = call;
         let now = Instant::now();
         let tracker = self.range_trackers.get_or_create(name, now);
         tracker.send_modify(|tracker| {
@@ -310,7 +309,8 @@ impl CheckedFile {
     fn build_member_calls(&self, sums: &BlockChecksums) -> Vec<RangeTrackerCall> {
         let Some(members) = self.members() else { return Vec::new() };
         let local_state = self.tracker.borrow().summary(Instant::now());
-        let call = ProxyCall::RangeSums(json!([self.name, local_state, sums]));
+        let call =
+            ProxyCall::RangeSums(Box::new(RangeSumsCall(self.name, local_state, sums.clone())));
         members
             .other_ids()
             .into_iter()

@@ -1,10 +1,7 @@
 //! Pins a branch to one commit per client. S3 clients send unconditional range requests, and could otherwise mix bytes from two commits.
-mod commit;
 mod service;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub use commit::Commit;
 pub use service::{CommitPins, PinError};
-pub use table::CommitPinKey;

@@ -12,17 +12,18 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::commit::Commit;
-use super::table::{CommitPinKey, LIFETIME_MS, PinTable, RENEWAL_MS};
+use super::table::{LIFETIME_MS, PinTable, RENEWAL_MS};
 use crate::clock;
 use crate::logged::LoggedResult as _;
 use crate::origin::error::MemberError;
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::Peers;
+use crate::payloads::commit::Commit;
+use crate::payloads::commit_pin::{CommitPinCall, CommitPinKey};
 use crate::store::journal_file::JournalFile;
 
 /// Why a branch could not be pinned to a commit for a client.
@@ -159,9 +160,9 @@ impl CommitPins {
             .get_or_init(|| JournalFile::open(path, Duration::from_millis(LIFETIME_MS), replay));
     }
 
-    /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Fails if `call` is malformed.
-    pub(crate) fn handle_member_call(&self, call: Value) -> serde_json::Result<Value> {
-        let (name, proposed_commit): (CommitPinKey, Option<Commit>) = serde_json::from_value(call)?;
+    /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit.
+    pub(crate) fn handle_member_call(&self, call: CommitPinCall) -> serde_json::Result<Value> {
+        let CommitPinCall(name, proposed_commit) = call;
         serde_json::to_value(self.get_or_pin_locally(&name, proposed_commit.as_ref()))
     }
 
@@ -201,7 +202,7 @@ impl CommitPins {
         name: &CommitPinKey,
         proposed_commit: Option<&Commit>,
     ) -> Result<CommitPinReply, MemberError> {
-        let call = ProxyCall::CommitPin(json!([name, proposed_commit]));
+        let call = ProxyCall::CommitPin(CommitPinCall(*name, proposed_commit.cloned()));
         let members = self.members.as_ref().ok_or(MemberError::NoMember)?;
         let payload = members.call_member(member, call).await.ok_or(MemberError::Unanswered)?;
         let reply: CommitPinReply = serde_json::from_value(payload)?;

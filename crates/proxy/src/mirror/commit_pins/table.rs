@@ -2,10 +2,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
-use straightway_mirrors::Sha256;
-
-use super::commit::Commit;
+use crate::payloads::commit::Commit;
+use crate::payloads::commit_pin::CommitPinKey;
 
 /// How long a member may use a confirmed branch-to-commit pin before it asks the other members again.
 pub(super) const RENEWAL_MS: u64 = 30_000;
@@ -14,23 +12,6 @@ pub(super) const RENEWAL_MS: u64 = 30_000;
 pub(super) const LIFETIME_MS: u64 = 600_000 + RENEWAL_MS;
 const MAX_PINS: usize = 100_000;
 pub(super) const MAX_PINS_PER_ADDRESS: usize = 4096;
-
-/// Identifies a pin, which ties a branch to one commit for one client. Holds the client's address, and a hash of its credentials and the
-/// branch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct CommitPinKey(Option<IpAddr>, [u8; 32]);
-
-impl CommitPinKey {
-    /// Creates a pin ID from the client's address and the strings that identify its credentials and the branch.
-    pub fn new(address: Option<IpAddr>, texts: &[&str]) -> Self {
-        let mut hasher = Sha256::new();
-        for text in texts {
-            hasher.update((text.len() as u64).to_le_bytes());
-            hasher.update(text.as_bytes());
-        }
-        Self(address, hasher.finalize())
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct CommitPin {

@@ -19,10 +19,9 @@ use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::checksum_list::{ChecksumSyncPage, ReaderBid, SavedChecksumList, XetChecksumList};
+use super::checksum_list::{SavedChecksumList, XetChecksumList};
 use super::loss::ChecksumLossTracker;
 use super::saved::{SaveState, SaveStep, WriterState};
-use super::tokens::TokenId;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::boxed;
@@ -35,6 +34,8 @@ use crate::origin::error::MemberError;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
+use crate::payloads::xet::{ChecksumSyncPage, ReaderBid, XetLedgerCall};
+use crate::payloads::xet_tokens::TokenId;
 use crate::shared::background::BackgroundTasks;
 use crate::store::xet_state_files::{WRITE_TIMEOUT, XetStateFiles};
 use crate::upstream::OriginError;
@@ -328,9 +329,9 @@ impl XetFileVerifier {
         for _ in 0..MAX_SYNC_CALLS {
             let sent_page = self.state.borrow().checksum_list.next_page(last_reply.as_ref());
             let payload =
-                serde_json::to_value((&self.file_id, self.layout.file_bytes(), &sent_page))?;
+                XetLedgerCall(self.file_id.clone(), self.layout.file_bytes(), sent_page.clone());
             let reply = members
-                .call_member(member, ProxyCall::XetLedger(payload))
+                .call_member(member, ProxyCall::XetLedger(Box::new(payload)))
                 .await
                 .ok_or(MemberError::Unanswered)?;
             let reply: ChecksumSyncPage = serde_json::from_value(reply)?;

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::tokens::ResumableTokens;
+use crate::payloads::xet::{ChecksumSyncPage, ReaderBid};
+use crate::payloads::xet_tokens::ResumableTokens;
 
 /// Maximum number of checksums per [`ChecksumSyncPage`], so that its JSON fits into one call between members.
 const MAX_SUMS_PER_PAGE: usize = 2048;
@@ -41,45 +42,6 @@ pub(super) struct XetChecksumList {
     /// This member's bid in the election of the member that reads and verifies the file. If another member bids higher, this bid is
     /// withdrawn.
     pub(super) claim: ReaderBid,
-}
-
-/// A member's bid in the election of the one member that reads and verifies a file. The highest bid wins. Two readers would be harmless,
-/// but wasteful.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum ReaderBid {
-    /// The member has made no bid, or has withdrawn it.
-    #[default]
-    None,
-    /// The member bids to read and verify the file. Holds a random number, and the highest number wins.
-    Candidate(u64),
-    /// The member is already reading the file, which outranks every candidate.
-    Reading,
-}
-
-/// A message for synchronizing a [`XetChecksumList`] between members. It carries the list's state and one batch of its checksums.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ChecksumSyncPage {
-    /// The number of the sender's verification attempt. A receiver that is in a later attempt ignores this message.
-    round: u64,
-    /// The IDs by which download URLs may refer to the sender's checksum list. The receiver adopts them only from the last page, when it
-    /// has all of the sender's checksums.
-    numbers: BTreeSet<u64>,
-    /// The checksum list IDs that the sender restored from disk. Earlier releases omit this field.
-    #[serde(default)]
-    dormant: BTreeSet<u64>,
-    /// The download tokens that the sender accepts. They are adopted together with `numbers`.
-    #[serde(default)]
-    tokens: ResumableTokens,
-    /// The total number of checksums that the sender has.
-    known: usize,
-    /// The index of the file's byte range to which the first checksum in `chain` belongs.
-    from: usize,
-    /// A run of the sender's chained checksums. Unless `from` is 0, the receiver must already have the first one, to compare the chains.
-    chain: Vec<u64>,
-    /// The index of the highest term that a client has requested, as far as the sender knows.
-    wanted: u64,
-    /// The sender's bid to read and verify the file.
-    claim: ReaderBid,
 }
 
 /// The on-disk form of a [`XetChecksumList`], which lets downloads continue after a restart.
@@ -229,12 +191,6 @@ impl XetChecksumList {
     pub(super) fn is_synced(&self, sent_page: &ChecksumSyncPage, reply: &ChecksumSyncPage) -> bool {
         reply.known >= sent_page.known
             && [sent_page, reply].iter().all(|page| page.round == self.round && page.is_last())
-    }
-}
-
-impl ChecksumSyncPage {
-    fn is_last(&self) -> bool {
-        self.from.saturating_add(self.chain.len()) == self.known
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Times are in milliseconds since the Unix epoch.
 use super::checksum_list::XetChecksumList;
-use super::tokens::ResumableTokens;
+use crate::payloads::xet_tokens::ResumableTokens;
 
 /// The length of the ban on resuming Xet downloads after a file fails verification. A token issued during the ban cannot resume in
 /// mid-file. Otherwise a client that received wrong bytes could renew its token and complete a corrupt file.
@@ -57,7 +57,7 @@ impl SeenFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::xet::tokens::TokenId;
+    use crate::payloads::xet_tokens::TokenId;
 
     fn token(issued_ms: u64) -> TokenId {
         TokenId::new(issued_ms, 0)

@@ -8,7 +8,7 @@
 //!      +------> holder --> MirrorService::serve: the head, a range for each term, the whole file for check
 //!      +------> term ----> check (compares each term with a verified read of the whole file) --> checksum_list (shared by the members)
 //!                           +----> saved (when the list is written, so that it outlasts a restart)
-//!                           +----> loss, tokens (whether a download may go on with a further list of terms)
+//!                           +----> loss (whether a download may go on with a further list of terms)
 //! ```
 mod check;
 mod checksum_list;
@@ -18,4 +18,3 @@ mod saved;
 pub(crate) mod service;
 mod term;
 mod ticket;
-mod tokens;

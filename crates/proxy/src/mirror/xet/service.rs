@@ -27,6 +27,7 @@ use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
 use crate::mirror::service::MirrorService;
+use crate::payloads::xet::XetLedgerCall;
 use crate::ranges::content_range;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -104,12 +105,12 @@ impl XetService {
     }
 
     /// Merges the Xet checksums that another member sent in a [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger), and returns this
-    /// member's reply. Fails if `payload` is malformed.
+    /// member's reply. Fails if no Xet file has the stated length.
     pub(crate) fn handle_member_call(
         &self,
-        payload: serde_json::Value,
+        call: XetLedgerCall,
     ) -> serde_json::Result<serde_json::Value> {
-        let (name, len, page) = serde_json::from_value(payload)?;
+        let XetLedgerCall(name, len, page) = call;
         let layout = XetTermLayout::of(len)
             .ok_or_else(|| serde_json::Error::custom("no Xet file has this length"))?;
         serde_json::to_value(self.get_or_create_verifier(name, layout).merge_and_reply(&page))

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use straightway_mirrors::Sha256;
 use thiserror::Error;
 
-use super::tokens::TokenId;
 use crate::clock::now_ms;
+use crate::payloads::xet_tokens::TokenId;
 
 /// How long a Xet token or download URL is valid. This matches the lifetime of the hub's own tokens. Clients renew both on expiry.
 const LIFETIME_SECONDS: u64 = 3600;

@@ -72,7 +72,7 @@ pub(crate) enum RangeTrackerStage {
 }
 
 /// The checksums of consecutive blocks.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct BlockChecksums {
     pub(crate) first: u64,
     pub(crate) sums: Vec<u64>,
@@ -83,7 +83,7 @@ pub(crate) struct BlockChecksums {
 }
 
 /// A summary of a file's [`RangeTracker`], without the checksums. It is sent to other members and written to the journal.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RangeTrackerSummary {
     pub(crate) is_open: bool,
     has_sent_end: bool,

@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 use straightway_testing::Random;
 use tokio::time::{advance, sleep};
 
-use super::commit::Commit;
 use super::service::{CommitPins, PinError};
-use super::table::{CommitPinKey, LIFETIME_MS, MAX_PINS_PER_ADDRESS, PinTable};
+use super::table::{LIFETIME_MS, MAX_PINS_PER_ADDRESS, PinTable};
 use crate::origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
+use crate::payloads::commit::Commit;
+use crate::payloads::commit_pin::CommitPinKey;
 
 const MEMBERS: u64 = 4;
 

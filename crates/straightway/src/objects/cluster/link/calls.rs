@@ -243,7 +243,7 @@ mod tests {
         (r#"{"inventory":{"probes":[]}}"#, r#"{"inventory":{"probes":[]}}"#),
         (r#"{"proxy":"stripes"}"#, r#"{"proxy":{"slice_len":1}}"#),
         (r#"{"proxy":"certificate"}"#, r#"{"proxy":[68,69,82]}"#),
-        (r#"{"proxy":{"revoke":{"ends":[]}}}"#, r#"{"proxy":null}"#),
+        (r#"{"proxy":{"revoke":{"prefixes":[],"ends":[],"hub_root":null}}}"#, r#"{"proxy":null}"#),
     ];
 
     fn parse<T: DeserializeOwned>(json: &str) -> T {

@@ -13,10 +13,10 @@ const RANDOM_BITS: u32 = 22;
 
 /// Identifies a Xet token. The high bits hold its issue time in Unix milliseconds, and the low `RANDOM_BITS` bits are random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct TokenId(u64);
+pub(crate) struct TokenId(u64);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ResumableTokens {
+pub(crate) struct ResumableTokens {
     /// The set contains all tokens issued after this time, in Unix milliseconds.
     after_ms: Option<u64>,
     /// The tokens in the set in addition to those issued after `after_ms`. Each was added when its download started at the file's first
@@ -25,23 +25,23 @@ pub(super) struct ResumableTokens {
 }
 
 impl TokenId {
-    pub(super) fn new(issued_ms: u64, random: u32) -> Self {
+    pub(crate) fn new(issued_ms: u64, random: u32) -> Self {
         Self((issued_ms << RANDOM_BITS) | (u64::from(random) % (1 << RANDOM_BITS)))
     }
 }
 
 impl ResumableTokens {
-    pub(super) fn after(time_ms: u64) -> Self {
+    pub(crate) fn after(time_ms: u64) -> Self {
         Self { after_ms: Some(time_ms), earlier: BTreeSet::new() }
     }
 
-    pub(super) fn contains(&self, token: TokenId) -> bool {
+    pub(crate) fn contains(&self, token: TokenId) -> bool {
         self.after_ms.is_some_and(|after_ms| (token.0 >> RANDOM_BITS) > after_ms)
             || self.earlier.contains(&token)
     }
 
     /// Adds a token, and returns whether it is new.
-    pub(super) fn insert(&mut self, token: TokenId) -> bool {
+    pub(crate) fn insert(&mut self, token: TokenId) -> bool {
         let is_new = !self.contains(token) && self.earlier.insert(token);
         if self.earlier.len() > MAX_TRACKED_TOKENS {
             self.earlier.pop_first();
@@ -49,7 +49,7 @@ impl ResumableTokens {
         is_new
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.after_ms = self.after_ms.into_iter().chain(other.after_ms).min();
         for token in &other.earlier {
             self.insert(*token);
