@@ -1,4 +1,6 @@
 //! The artifact kinds, and whether each is structured as a model, an image or a package.
+use std::iter::once;
+
 use serde::{Deserialize, Serialize};
 
 /// The mirror kinds for which the node records artifact versions and their files.
@@ -27,10 +29,18 @@ pub enum ArtifactShape {
     Package,
 }
 
-/// Generates `ALL`, `of`, `name` and `shape` from one table. The generated `match` is exhaustive, so a kind missing from the table is a
-/// compile error.
+/// How help and messages show the names that begin with one prefix.
+#[derive(Clone, Copy)]
+struct NameSyntax {
+    prefix: &'static str,
+    repository: &'static str,
+    version: &'static str,
+}
+
+/// Generates `ALL`, `of`, `name`, `shape` and `syntax` from one table. The generated `match` is exhaustive, so a kind missing from the
+/// table is a compile error.
 macro_rules! kinds {
-    ($($kind:ident => ($name:literal, $shape:ident),)*) => {
+    ($($kind:ident => ($name:literal, $shape:ident, $repository:literal, $version:literal),)*) => {
         /// Every kind.
         pub const ALL: &[Self] = &[$(Self::$kind),*];
 
@@ -57,14 +67,81 @@ macro_rules! kinds {
                 $(Self::$kind => ArtifactShape::$shape,)*
             }
         }
+
+        fn syntax(self) -> NameSyntax {
+            match self {
+                $(Self::$kind => NameSyntax { prefix: $name, repository: $repository, version: $version },)*
+            }
+        }
     };
 }
 
 impl RecordKind {
     kinds! {
-        HuggingFace => ("huggingface", Model),
-        Docker => ("docker", Image),
-        PyPi => ("pypi", Package),
-        Npm => ("npm", Package),
+        HuggingFace => ("huggingface", Model, "ORG/MODEL", "[@REVISION]"),
+        Docker => ("docker", Image, "IMAGE", "[:TAG|@DIGEST]"),
+        PyPi => ("pypi", Package, "PROJECT", "[@VERSION]"),
+        Npm => ("npm", Package, "PACKAGE", "[@VERSION]"),
+    }
+
+    /// Lists the prefixes of all kinds for a message, as in `pypi: and npm:`.
+    pub fn list_prefixes() -> String {
+        list(Self::syntaxes().map(|syntax| format!("{}:", syntax.prefix)), "and")
+    }
+
+    /// Lists the names of all kinds for a message, as in `pypi:PROJECT or npm:PACKAGE`.
+    pub fn list_names() -> String {
+        list(Self::syntaxes().map(NameSyntax::name), "or")
+    }
+
+    /// Like [`Self::list_names`], with the optional version of each name.
+    pub fn list_names_with_versions() -> String {
+        list(Self::syntaxes().map(|syntax| syntax.name() + syntax.version), "or")
+    }
+
+    pub(crate) fn list_names_without_aliases() -> String {
+        list(Self::ALL.iter().map(|kind| kind.syntax().name()), "or")
+    }
+
+    /// Each kind's syntax, followed by that of its alias. Ollama's models are images, so they have no kind of their own.
+    fn syntaxes() -> impl Iterator<Item = NameSyntax> {
+        let ollama = NameSyntax { prefix: "ollama", repository: "MODEL", version: "[:TAG]" };
+        Self::ALL.iter().flat_map(move |&kind| {
+            once(kind.syntax()).chain((kind == Self::Docker).then_some(ollama))
+        })
+    }
+}
+
+impl NameSyntax {
+    fn name(self) -> String {
+        format!("{}:{}", self.prefix, self.repository)
+    }
+}
+
+fn list(items: impl Iterator<Item = String>, conjunction: &str) -> String {
+    let mut items: Vec<_> = items.collect();
+    let last = items.pop().unwrap_or_default();
+    format!("{} {conjunction} {last}", items.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_list_every_kind() {
+        assert_eq!(RecordKind::list_prefixes(), "huggingface:, docker:, ollama:, pypi: and npm:");
+        assert_eq!(
+            RecordKind::list_names(),
+            "huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE"
+        );
+        assert_eq!(
+            RecordKind::list_names_without_aliases(),
+            "huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT or npm:PACKAGE"
+        );
+        assert_eq!(
+            RecordKind::list_names_with_versions(),
+            "huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION] or npm:PACKAGE[@VERSION]"
+        );
     }
 }

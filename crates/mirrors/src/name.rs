@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+use crate::kind::RecordKind;
 use crate::preset::Preset;
 use crate::presets::{OLLAMA, find_preset};
 
@@ -36,9 +37,7 @@ pub struct ArtifactName {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NameError {
     /// The text does not begin with a kind of mirror and a colon.
-    #[error(
-        "this is no name; write huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT or npm:PACKAGE"
-    )]
+    #[error("this is no name; write {}", RecordKind::list_names_without_aliases())]
     NoKind,
     /// The text after `KIND:` is not a valid name for that mirror kind.
     #[error("{typed:?} is no name; write {form}")]

@@ -257,8 +257,7 @@ async fn select_artifacts(
     }
     for (input, name) in names {
         let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
-            let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
-            KeepError::Invalid(detail.to_owned())
+            KeepError::Invalid(format!("only {} can be exported", RecordKind::list_prefixes()))
         })?;
         let (mut matches, missing_members) = if request.kept {
             select_kept(artifacts, request, (&input, &name), &mut selection).await?

@@ -3,7 +3,7 @@ use std::fmt;
 
 use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use straightway_mirrors::record::ArtifactShape;
+use straightway_mirrors::record::{ArtifactShape, RecordKind};
 use straightway_mirrors::{ArtifactName, NameError};
 
 use super::error::display_path;
@@ -43,10 +43,11 @@ impl WarmTarget {
             Ok((Some(ArtifactShape::Package), name)) => Ok(Self::Package(name)),
             Err(error) if error != NameError::NoKind => Err(error.to_string()),
             Ok((None, _)) | Err(_) => Err(format!(
-                "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE",
+                "{:?} cannot be warmed; write /PATH, a URL at the node, {}",
                 display_path(
                     text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)
                 ),
+                RecordKind::list_names(),
             )),
         }
     }
@@ -61,7 +62,7 @@ impl WarmTarget {
 
     /// Whether the target comes from a Python index.
     pub fn is_python(&self) -> bool {
-        self.name().is_some_and(|name| name.kind.about().name == "pypi")
+        self.name().is_some_and(|name| name.kind.about().name == RecordKind::PyPi.name())
     }
 
     /// The name of the artifact, or `None` for a path.

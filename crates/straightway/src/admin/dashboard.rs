@@ -55,6 +55,7 @@ pub(super) fn file(path: &str) -> Option<Response<AdminBody>> {
 
 #[cfg(test)]
 mod tests {
+    use straightway_mirrors::record::{ArtifactShape, RecordKind};
     use straightway_proxy::{ProxyCacheOutcome, Reason};
 
     #[test]
@@ -76,5 +77,14 @@ mod tests {
         for name in ProxyCacheOutcome::ALL.map(ProxyCacheOutcome::name) {
             assert!(results.contains(&format!("\"{name}\"")), "add {name} to results.js");
         }
+    }
+
+    #[test]
+    fn the_page_knows_each_kind_of_package() {
+        let packages = RecordKind::ALL.iter().filter(|kind| kind.shape() == ArtifactShape::Package);
+        let mut names: Vec<_> = packages.map(|kind| kind.name()).collect();
+        names.sort_unstable();
+        let pattern = format!("/^({}):/", names.join("|"));
+        assert!(include_str!("dashboard/warm.js").contains(&pattern), "write {pattern} in warm.js");
     }
 }

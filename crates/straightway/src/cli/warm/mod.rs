@@ -10,6 +10,7 @@ use straightway_artifacts::warm::{
     FilePattern, FileSelection, KeepDuration, WarmError, WarmObserver, WarmOptions, WarmRun,
     WarmTarget, encode_request_target,
 };
+use straightway_mirrors::record::RecordKind;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::CommandFailure;
@@ -29,7 +30,7 @@ pub(super) struct WarmArgs {
     #[arg(
         value_name = "WHAT",
         required_unless_present = "file",
-        help = "A path or URL at the node, /FOLDER/ of a bucket, huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION] or npm:PACKAGE[@VERSION]"
+        help = format!("A path or URL at the node, /FOLDER/ of a bucket, {}", RecordKind::list_names_with_versions())
     )]
     targets: Vec<String>,
     #[command(flatten)]
