@@ -190,9 +190,9 @@ impl Report {
     /// Prints the sections that have results, and writes them with the chart into the manual or below `bench/target`.
     pub fn write(&self, stolen_share: f64, into_manual: bool) -> io::Result<()> {
         let folder =
-            Path::new(TOP).join(if into_manual { "docs/reference" } else { "bench/target/node" });
+            Path::new(TOP).join(if into_manual { "docs/internals" } else { "bench/target/node" });
         fs::create_dir_all(&folder)?;
-        let path = fs::canonicalize(&folder)?.join("benchmarks.md");
+        let path = fs::canonicalize(&folder)?.join("measurements.md");
         let mut page = if into_manual { fs::read_to_string(&path)? } else { String::new() };
         let sections =
             [(FOR_MIRRORS, self.mirror_tables.clone()), (FOR_OTHERS, self.other_tables())];
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_a_place_for_results() {
-        let page = fs::read_to_string(format!("{TOP}/docs/reference/benchmarks.md")).unwrap();
+        let page = fs::read_to_string(format!("{TOP}/docs/internals/measurements.md")).unwrap();
         for command in [FOR_MIRRORS, FOR_OTHERS] {
             let once = replace_results(&page, command, "first\n").unwrap();
             assert_eq!(
