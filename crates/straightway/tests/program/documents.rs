@@ -4,6 +4,7 @@ use std::process::Command;
 
 const SETTINGS: &str = include_str!("../../../../docs/reference/settings.md");
 const METRICS: &str = include_str!("../../../../docs/reference/metrics.md");
+const INTERNAL_METRICS: &str = include_str!("../../../../docs/internals/metrics.md");
 const README: &str = include_str!("../../../../README.md");
 
 #[test]
@@ -30,7 +31,10 @@ fn every_flag_of_serve_is_in_the_document_of_settings() {
 #[test]
 fn the_table_of_metrics_is_the_one_that_the_program_makes() {
     for row in straightway::admin::table::markdown().lines() {
-        assert!(METRICS.contains(row), "docs/reference/metrics.md lacks: {row}");
+        assert!(
+            METRICS.contains(row) || INTERNAL_METRICS.contains(row),
+            "docs/reference/metrics.md or docs/internals/metrics.md needs: {row}"
+        );
     }
 }
 
