@@ -126,6 +126,8 @@ fn an_import_is_listed_after_the_later_pages_of_the_hubs_list_are_evicted() {
     let later_page = site.keys(0).into_iter().find(|key| key.contains("cursor="));
     site.lose_keys(0, [later_page.expect("a stored page")]);
     assert_eq!(is_listed(), Some(true));
+    site.service.state().withdrawn.insert(version);
+    assert_eq!(is_listed(), Some(true), "after the hub has withdrawn the commit");
 }
 
 #[test]

@@ -48,11 +48,7 @@ impl MirrorReader<'_> {
     /// Answers for the first missing `page` of a commit's list, with all recorded entries that the stored pages before it lack. Only the
     /// hub can interpret a cursor, so those pages must link to this one.
     pub(super) async fn rest_of_list(self, page: &NodePath) -> Option<Response<String>> {
-        let list = UpstreamLocation {
-            query: Some("recursive=true".to_owned()),
-            ..page.located.place.clone()
-        };
-        let request = HubRequest::of(self.client_request.preset()?, &list)?;
+        let request = self.list_of_page(page)?;
         let commit = request.commit()?;
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let model = &records.version(commit).await?.artifact;
@@ -65,6 +61,16 @@ impl MirrorReader<'_> {
         }
         let rest = recorded.files.without(&stored.files);
         Some(hub_response(model, &rest, &request, self.client_request.route.xet_threshold()))
+    }
+
+    /// The request for the whole list to which `page` belongs. A URL with a cursor is no [`HubRequest`] itself.
+    pub(super) fn list_of_page(self, page: &NodePath) -> Option<HubRequest> {
+        let list = UpstreamLocation {
+            query: Some("recursive=true".to_owned()),
+            ..page.located.place.clone()
+        };
+        HubRequest::of(self.client_request.preset()?, &list)
+            .filter(|request| matches!(request.question, HubQuery::Tree { .. }))
     }
 
     pub(super) fn answer_from_record(

@@ -406,7 +406,7 @@ impl MirrorHandler<'_> {
 
     /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction).
     async fn is_kept(&self) -> bool {
-        match self.hub_request() {
+        match self.hub_request().or_else(|| self.reader().list_of_page(&self.node_path())) {
             _ if self.mirrors.store.is_kept_anywhere(self.mirror_request.key()) => true,
             Some(hub_request) => self.reader().is_kept_commit(&hub_request).await,
             None => false,
