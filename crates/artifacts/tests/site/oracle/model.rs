@@ -259,7 +259,11 @@ impl Model {
                 model.may_lack_names.retain(|version| version.repository != repository);
                 repository.versions().for_each(|version| model.remove(version));
             }
-            Command::Purge(version) if self.fetched_by_tag.contains(&version.repository) => {
+            // An observation asks for the tag too, if the node knows where it leads.
+            Command::Purge(version)
+                if self.fetched_by_tag.contains(&version.repository)
+                    || self.tagged_by_service.contains(&version) =>
+            {
                 model.purge(version, Removed::Nothing);
             }
             Command::Purge(version) => model.purge(version, Removed::FirstFile),

@@ -212,17 +212,18 @@ impl Run {
 
 /// Flips a bit in each copy of the last file of a version.
 pub(crate) fn flip_body(cache_file: Vec<u8>, version: Version) -> Vec<u8> {
-    change_body(cache_file, version, &[1])
+    change_body(cache_file, version, 1000, &[1])
 }
 
 /// Adds the polynomial of CRC-32C to each such copy, which leaves its checksums as they are.
 pub(crate) fn falsify_body(cache_file: Vec<u8>, version: Version) -> Vec<u8> {
-    change_body(cache_file, version, &[0xf1, 0x76, 0xec, 0x05, 0x01])
+    // Two tarballs differ only in their first bytes.
+    change_body(cache_file, version, 0, &[0xf1, 0x76, 0xec, 0x05, 0x01])
 }
 
-fn change_body(mut cache_file: Vec<u8>, version: Version, mask: &[u8]) -> Vec<u8> {
+fn change_body(mut cache_file: Vec<u8>, version: Version, offset: usize, mask: &[u8]) -> Vec<u8> {
     let body = &version.files().last().expect("a file").bytes;
-    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[1000..1032]).collect();
+    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[offset..][..32]).collect();
     for place in places {
         for (byte, bits) in cache_file[place..].iter_mut().zip(mask) {
             *byte ^= bits;
