@@ -4,7 +4,7 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `SITE_SEED` | 0 | the first seed; each further scenario has the next |
-//! | `SITE_SEEDS` | 20, or 200 with `STRAIGHTWAY_ALL` | the number of seeds |
+//! | `SITE_SEEDS` | 100, or 200 with `STRAIGHTWAY_ALL` | the number of seeds |
 //! | `SITE_MINUTES` | | runs seeds for this time instead |
 //! | `SITE_WITH` | | skips the seeds whose printed scenario lacks one of these texts, such as `members: 1+Unmount` |
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
@@ -258,7 +258,7 @@ fn search(shard: u64) {
     let first = variable("SITE_SEED").unwrap_or(0);
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
     let count =
-        variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { rounds(20, 200) });
+        variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { rounds(100, 200) });
     let wanted = std::env::var("SITE_WITH").unwrap_or_default();
     let began = Instant::now();
     let mut failed = Vec::new();
