@@ -123,9 +123,14 @@ pub(super) fn clients(tally: &mut Tally) {
     let has_conda = super::is_installed("micromamba");
     let sccache = if has_conda { ("micromamba", &conda[..]) } else { ("cargo", &cargo[..]) };
     let npm = ("npm", &npm[..]);
-    for (package, (installer, arguments)) in
-        [("nx", npm), ("turbo", npm), ("pnpm@10", npm), ("verdaccio@6", npm), ("sccache", sccache)]
-    {
+    for (package, (installer, arguments)) in [
+        ("nx", npm),
+        ("turbo", npm),
+        ("pnpm@10", npm),
+        ("yarn@1", npm),
+        ("verdaccio@6", npm),
+        ("sccache", sccache),
+    ] {
         let program = package.split_once('@').map_or(package, |(program, _)| program);
         let is_there =
             FOLDERS.iter().any(|folder| Path::new(PLACE).join(folder).join(program).exists());

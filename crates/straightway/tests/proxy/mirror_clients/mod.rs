@@ -19,4 +19,5 @@ mod publish;
 mod pypi;
 mod server;
 mod site;
+mod version_rules;
 mod xet;

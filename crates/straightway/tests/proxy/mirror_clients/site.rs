@@ -185,6 +185,13 @@ impl Mirror<'_> {
         assert_eq!(self.downloads("second", client), 0, "downloads for the second machine");
     }
 
+    /// Adds a line to the route's table, and has the node read it.
+    pub(super) fn add_to_route(&self, line: &str) {
+        let config = self.site.dir.path().join("straightway.toml");
+        fs::write(&config, fs::read_to_string(&config).unwrap() + "\n" + line).unwrap();
+        self.command(&["reload"]);
+    }
+
     pub(super) fn stop_servers(&mut self) {
         self.servers.iter_mut().for_each(Server::stop);
     }
