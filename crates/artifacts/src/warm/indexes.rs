@@ -137,9 +137,9 @@ impl IndexPlan {
             candidates.sort_by_key(|candidate| Reverse(common_end(url, &candidate.path)));
             choice.add(candidates);
             let is_safe = may_use_main || !location.offline_paths.is_empty();
-            if !is_safe && location.path.is_none() && (first_unserved.is_some() || is_last) {
+            // After an unknown extra index, the lock itself allows the next one, which pip would ask too.
+            if !is_safe && location.path.is_none() && is_last {
                 choice.ends_at = Some(url);
-                break;
             }
         }
         if package.has_hashes() && first_unknown.is_some() {
@@ -319,14 +319,16 @@ mod tests {
             ("-i http://other", false, "", "!"),
             ("-i http://other/simple/", false, "", "?/pypi/simple/"),
             ("-i http://other/team/simple/", false, "", "!"),
-            ("-x http://other/simple/", false, "", "!"),
+            ("-x http://other/simple/", false, "", "?/pypi/simple/"),
             ("-i ./folder", false, "", "!"),
-            ("-x ${INDEX}", false, "", "!"),
+            ("-x ${INDEX}", false, "", "?/pypi/simple/"),
             ("-i HTTP://own", false, "", "/own/simple/"),
             ("-i http://other", false, "/cpu/", "/cpu/ !"),
             ("-i http://other\n-x http://own", false, "", "/own/simple/ !"),
             ("-x http://other", false, "/cpu/", "/cpu/ /pypi/simple/"),
-            ("-x http://other\n-x http://more", false, "/cpu/", "/cpu/ !"),
+            ("-x http://other\n-x http://more", false, "/cpu/", "/cpu/ ?/pypi/simple/"),
+            ("-i http://own\n-x http://other", false, "", "?/own/simple/"),
+            ("-i http://other\n-x http://more", false, "", "!"),
             ("-x http://other", true, "", "?/pypi/simple/"),
             ("-x http://other", true, "/cpu/", "/cpu/ /pypi/simple/"),
             ("-i http://own\n-x http://other", true, "", "?/own/simple/ ?/pypi/simple/"),

@@ -135,7 +135,11 @@ fn a_second_index_is_found_by_each_of_its_names() {
 fn an_unknown_index_needs_hashes_or_a_flag() {
     let site = Site::start();
     let unknown = "https://me:s3cret@git.example/packages";
-    for lock in locks(&format!("{unknown}/pypi"), &format!("{unknown}/npm")) {
+    let (with_extra_index, others): (Vec<_>, Vec<_>) =
+        locks(&format!("{unknown}/pypi"), &format!("{unknown}/npm"))
+            .into_iter()
+            .partition(|lock| lock.starts_with("--extra-index-url"));
+    for lock in others {
         site.save(&lock);
         let printed = run(&site.setup, "warm -f lock --keep forever", 1);
         assert!(
@@ -150,6 +154,9 @@ fn an_unknown_index_needs_hashes_or_a_flag() {
         site.public.count(|asked| asked.target.contains("demo") || asked.target.contains("left")),
         0
     );
+    site.save(&with_extra_index[0]);
+    let printed = run(&site.setup, "warm -f lock", 0);
+    assert!(printed.contains("may be another package of the same name"), "{printed}");
     site.save(&requirements(unknown, Some(STRANGER)));
     assert!(run(&site.setup, "warm -f lock", 0).contains("was looked up in /pypi/simple/"));
     site.save(&requirements(unknown, Some(TEAM)));
