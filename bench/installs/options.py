@@ -19,6 +19,7 @@ class Options:
     slow_rounds: int
     round_trip_ms: int
     login: bool
+    route: str
     docs: bool
 
 
@@ -39,6 +40,7 @@ def parse() -> Options:
     )
     add("--round-trip", type=positive, default=40, dest="round_trip_ms", metavar="MS", help="to the services (40)")
     add("--login", action="store_true", help="npm, pnpm and hf send a token of the service")
+    add("--route", default="", metavar="TOML", help="a further setting of the node's route")
     add("--docs", action="store_true", help="write the table and the chart into the manual")
     options = Options(**vars(parser.parse_intermixed_args()))
     for chosen, known in (options.parts, list(PARTS)), (options.servers, list(SERVERS)):
@@ -46,6 +48,8 @@ def parse() -> Options:
             parser.error(f"`{unknown[0]}` is unknown; choose from {', '.join(known)}")
         if options.docs and chosen != known:
             parser.error("--docs replaces all figures of the manual, so it takes no parts and no --servers")
+    if options.docs and options.route:
+        parser.error("the manual's figures are of the default settings, so --docs takes no --route")
     options.binary = options.binary.resolve()
     if not options.binary.is_file():
         parser.error(f"{options.binary} is missing; name a build of the node with --binary")

@@ -81,7 +81,7 @@ def take_turn(server: str, kind: str, install: Install, link: Link, options: Opt
     link.begin_day(0)
     with closing(Process()) as process:
         try:
-            url = SERVERS[server].start(process, Setup(kind, options.binary))
+            url = SERVERS[server].start(process, Setup(kind, options.binary, options.route))
             for state in [COLD] if server == "direct" else STATES:
                 if state == MORNING:
                     link.begin_day(1)

@@ -16,6 +16,8 @@ class Setup:
     #: The name of the node's preset for the service.
     kind: str
     binary: Path
+    #: Further lines for the node's route.
+    route: str
 
 
 @dataclass(frozen=True)
@@ -30,7 +32,7 @@ def address(url: str) -> str:
 
 
 def node(process: Process, setup: Setup) -> str:
-    route = f'[[route]]\nmirror = "{setup.kind}"\norigin = "{ORIGIN}"\nallow_hosts = ["{FILES}"]\n'
+    route = f'[[route]]\nmirror = "{setup.kind}"\norigin = "{ORIGIN}"\nallow_hosts = ["{FILES}"]\n{setup.route}\n'
     flags = ["--size=2GiB", f"--listen={address(MIRROR)}", "--admin=127.0.0.1:8200"]
     process.start(setup.binary, "serve", "--config", process.write("node.toml", route), *flags, ready="READY")
     return MIRROR if setup.kind == "docker" else f"{MIRROR}/{setup.kind}"
