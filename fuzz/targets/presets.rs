@@ -7,8 +7,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use straightway_mirrors::{
-    Client, GitPost, HubRepository, HubRequest, IndexEntry, LfsBatch, LfsBatchResponse, LfsObject,
-    ListedFile, ListingScanner, Origin, PRESETS, Preset, Search, XetFile, XetRequest, announce_xet,
+    Client, HubRepository, HubRequest, IndexEntry, LfsBatch, LfsBatchResponse, LfsObject,
+    ListedFile, ListingScanner, Origin, PRESETS, Preset, ReadOnlyPost, Search, XetFile, XetRequest,
+    announce_xet,
 };
 
 const HEADERS: [&str; 8] = [
@@ -92,8 +93,9 @@ fn read_xet(client: &Client<'_>, query: Option<&str>, headers: &HeaderMap, docum
 }
 
 fn read_lfs(client: &Client<'_>, document: &[u8]) {
-    if let Some(GitPost::Batch(repository)) = GitPost::of(client.path) {
-        assert_eq!(GitPost::of(&LfsBatch::path(repository)), Some(GitPost::Batch(repository)));
+    let hub = straightway_mirrors::find_preset("huggingface").unwrap();
+    if let Some(post @ ReadOnlyPost::LfsBatch(repository)) = hub.read_only_post(client.path) {
+        assert_eq!(hub.read_only_post(&LfsBatch::path(repository)), Some(post));
     }
     let object = LfsObject::of(client.path);
     let links = LfsBatchResponse::of(document);

@@ -409,8 +409,9 @@ impl BlockStore {
 
 #[cfg(loom)]
 #[derive(Debug, Default)]
-struct WaitQueue;
+struct WaitQueue(());
 #[cfg(loom)]
+#[expect(clippy::unused_self, reason = "the interface of the real queue")]
 impl WaitQueue {
     fn wake(&self) {}
 }

@@ -57,7 +57,7 @@ impl LeakTracker {
 
 #[cfg(not(all(debug_assertions, not(loom))))]
 #[derive(Debug, Default)]
-pub(crate) struct LeakTracker;
+pub(crate) struct LeakTracker(());
 
 #[cfg(not(all(debug_assertions, not(loom))))]
 #[expect(clippy::unused_self, reason = "the interface of debug builds")]

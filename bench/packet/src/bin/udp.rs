@@ -274,7 +274,7 @@ fn iperf3(a: &str, b: &str, len: usize) -> std::io::Result<f64> {
         .args(["netns", "exec", b, "taskset", "-c", "0", "iperf3", "-s", "-1"])
         .stdout(Stdio::null())
         .spawn()?;
-    let mut report = figure_of(&String::new());
+    let mut report = None;
     for _ in 0..20 {
         let text = sh(&format!(
             "ip netns exec {a} taskset -c 1 iperf3 -c 10.77.0.2 -u -b 0 -l {len} -t 1 -J"

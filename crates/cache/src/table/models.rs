@@ -23,6 +23,7 @@ fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<IndexTable> {
 }
 
 /// Runs `read` concurrently with `write`, and returns the result of `read`.
+#[expect(clippy::expect_used, reason = "a model fails by a panic")]
 fn run_concurrently<T: 'static>(
     table: &Arc<IndexTable>,
     read: impl FnOnce(&IndexTable) -> T + 'static,
