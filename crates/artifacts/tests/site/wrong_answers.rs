@@ -4,7 +4,8 @@ use straightway_artifacts::warm::Keeper as _;
 use straightway_testing::rounds;
 
 use crate::node::routes::{NAME_LIFETIME, NODE_HOST};
-use crate::scenario::{Command, HoldTime, Reaction, Setup, Step, Target};
+use crate::scenario::setting::Setting;
+use crate::scenario::{Activation, Command, HoldTime, Reaction, Setup, Step, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;
 use crate::world::service::{OPERATOR_LOGIN, Rebuild};
@@ -30,6 +31,21 @@ fn a_kept_tarball_outlasts_another_build() {
             Repository::Package,
             Step::Republish(Repository::Package.version(0), rebuild, PURGE),
         );
+    }
+}
+
+#[test]
+fn a_version_that_was_kept_before_the_route_got_a_login_outlasts_other_bytes() {
+    let repositories = [Repository::Package, Repository::Image, Repository::Model];
+    for version in repositories.map(|repository| repository.version(2)) {
+        for rebuild in Rebuild::ALL.into_iter().take(rounds(1, 3)) {
+            let steps = vec![
+                Step::Run(0, Command::Import(version, Some(HoldTime::Forever))),
+                Step::Edit(Setting::CredentialsFile, Activation::Reload),
+                Step::Republish(version, rebuild, PURGE),
+            ];
+            passes(online_site(1), steps);
+        }
     }
 }
 

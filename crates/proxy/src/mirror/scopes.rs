@@ -63,6 +63,15 @@ impl StepSource {
     }
 }
 
+/// Returns the key of the entry in the former scope that answers `request` if the service fails.
+pub(super) async fn readable_former_key(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+) -> Option<String> {
+    let former = FormerEntry::find(mirrors, &StepSource::Cache, request)?;
+    former.is_readable().await.then_some(former.key)
+}
+
 fn may_have_ledger_files(mirrors: &MirrorService) -> bool {
     mirrors.store.has_keeps()
         || mirrors.cache.record_source().is_some_and(|source| source.has_records())

@@ -19,6 +19,7 @@ use crate::mirror::fields::forbid_storing;
 use crate::mirror::index::IndexReadError;
 use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::mirror::recorded::{RecordReader, file_len, is_other_file};
+use crate::mirror::scopes::readable_former_key;
 use crate::request::mirrored::{
     DIGEST_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, name_grants_access, set_header,
 };
@@ -150,8 +151,18 @@ impl MirrorFetch<'_> {
         Some(is_other_file(headers, file))
     }
 
+    /// The headers of the kept entry, which may be from before the route got or lost its credentials.
     async fn stored_headers(&self) -> Option<HeaderMap> {
-        let entry = self.mirrors.store.uncounted().reopen(self.request.key()).await;
+        match self.headers_under(self.request.key()).await {
+            Some(headers) => Some(headers),
+            None => {
+                self.headers_under(&readable_former_key(self.mirrors, self.request).await?).await
+            }
+        }
+    }
+
+    async fn headers_under(&self, key: &str) -> Option<HeaderMap> {
+        let entry = self.mirrors.store.uncounted().reopen(key).await;
         let entry = entry.ok_or_log("a kept response cannot be opened")??;
         (entry.head.status() == StatusCode::OK).then(|| entry.head.headers().clone())
     }
