@@ -2,6 +2,8 @@
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
+# For `--version`, because the copy is no git checkout.
+ARG STRAIGHTWAY_COMMIT
 RUN cargo build --release --locked -p straightway
 RUN cargo xtask dist --notices >THIRD-PARTY-NOTICES
 

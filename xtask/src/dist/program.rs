@@ -119,7 +119,7 @@ impl Program {
         })?;
         let program = Self { path: std::path::absolute(path)?, target, glibc_minor };
         let expected = concat!("straightway ", env!("CARGO_PKG_VERSION"));
-        if output(program.command().arg("--version"))?.trim() != expected {
+        if !output(program.command().arg("--version"))?.starts_with(&format!("{expected} (")) {
             return Err(format!("{shown} is not {expected}; build it from this checkout").into());
         }
         Ok(program)

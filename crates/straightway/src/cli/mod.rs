@@ -70,7 +70,7 @@ use crate::config::options::ConfigError;
 
 /// A mirror of models, images and packages, and an HTTP cache for large objects
 #[derive(Debug, Parser)]
-#[command(name = "straightway", version, propagate_version = true)]
+#[command(name = "straightway", version = env!("STRAIGHTWAY_VERSION"), propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     global: GlobalOptions,

@@ -178,6 +178,24 @@ fn precedence_is_flags_then_environment_then_file_then_defaults() {
 }
 
 #[test]
+fn the_version_names_its_commit() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
+    let printed = text(&run(dir.path(), nowhere, nowhere, &["--version"]));
+    let start = concat!("straightway ", env!("CARGO_PKG_VERSION"), " (");
+    let named = printed.strip_prefix(start).and_then(|rest| rest.strip_suffix(")\n"));
+    let named = named.expect(&printed);
+    // The whole log, because a developer may commit while the tests run.
+    let log = Command::new("git").args(["log", "--abbrev=9", "--format=%h %cs"]).output();
+    let log = log.ok().filter(|git| git.status.success() && Path::new("../../.git").exists());
+    match (option_env!("STRAIGHTWAY_COMMIT").filter(|commit| !commit.is_empty()), log) {
+        (Some(commit), _) => assert_eq!(named, commit),
+        (None, Some(log)) => assert!(text(&log).lines().any(|line| line == named), "{named}"),
+        (None, None) => assert_eq!(named, "unknown commit"),
+    }
+}
+
+#[test]
 fn completions_and_manual_pages_come_from_the_program() {
     let dir = tempfile::tempdir().expect("a folder");
     let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
