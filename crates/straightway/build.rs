@@ -5,8 +5,6 @@ use std::process::Command;
 
 /// Names the commit of sources that are no git checkout. While it is set, a new commit causes no rebuild.
 const COMMIT_VARIABLE: &str = "STRAIGHTWAY_COMMIT";
-/// The top of the repository, from this package.
-const CHECKOUT: &str = "../..";
 
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");
@@ -16,20 +14,22 @@ fn main() {
 }
 
 fn checked_out_commit() -> Option<String> {
-    // Without this check, git would answer for another repository that contains a copy of the sources.
-    Path::new(CHECKOUT).join(".git").metadata().ok()?;
-    // A checkout changes the first, and a commit the others. Cargo would rebuild each time if it watched a missing file.
-    for name in ["HEAD", "logs/HEAD", "refs/heads"] {
-        let path = Path::new(CHECKOUT).join(git(&["rev-parse", "--git-path", name])?);
-        if path.exists() {
-            println!("cargo::rerun-if-changed={}", path.display());
-        }
+    // Otherwise git would answer for another repository, which contains a copy of the sources.
+    if git(&["rev-parse", "--show-prefix"])? != "crates/straightway/" {
+        return None;
+    }
+    // The reflog notes each move of this work tree alone. Cargo would rebuild each time if it watched a missing file.
+    let path =
+        |name| git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists());
+    let moves = ["logs/HEAD", "reftable", "refs/heads"].into_iter().find_map(path);
+    for path in path("HEAD").into_iter().chain(moves) {
+        println!("cargo::rerun-if-changed={path}");
     }
     git(&["log", "-1", "--no-show-signature", "--abbrev=9", "--format=%h %cs"])
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").current_dir(CHECKOUT).args(arguments).output().ok()?;
+    let output = Command::new("git").args(arguments).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| text.trim().to_owned())
 }
