@@ -28,6 +28,8 @@ use crate::request::mirrored::{IMPORTED_HEADER, MirrorStep, parse_header};
 use crate::route::spelling;
 use crate::upstream::StatusClass;
 
+const AT_ANY_AGE: &str = "only-if-cached, max-stale";
+
 /// The stored counterpart of a cache request in the former scope of its route.
 struct FormerEntry<'a> {
     mirrors: &'a MirrorService,
@@ -129,7 +131,7 @@ impl<'a> FormerEntry<'a> {
             if is_final {
                 return failure;
             }
-            let Some(mut response) = self.read("only-if-cached, max-stale").await else {
+            let Some(mut response) = self.read(AT_ANY_AGE).await else {
                 return failure;
             };
             if !request.directives().only_if_cached {
@@ -144,16 +146,24 @@ impl<'a> FormerEntry<'a> {
         })
     }
 
-    /// Reads the entry with `directives`, unless the request is `only-if-cached` and so has its own limit of age.
+    /// Reads the entry with `directives`, unless the request is `only-if-cached` and so has its own limit of age, or the
+    /// entry is a kept file that all clients may read.
     async fn read(&self, directives: &str) -> Option<ProxyResponse> {
         let Self { mirrors, request, .. } = *self;
         if !self.is_readable().await {
             return None;
         }
+        // No answer of the service would replace such a file or take it from its readers, and the former key cannot be renewed.
+        let never_expires = !request.is_private() && mirrors.cache.is_fixed(request);
         let own_directives = parse_header::<String>(&request.headers, &CACHE_CONTROL)
             .filter(|_| request.directives().only_if_cached);
+        let directives = if never_expires {
+            AT_ANY_AGE
+        } else {
+            own_directives.as_deref().unwrap_or(directives)
+        };
         // Without `no-store`, another member's answer from the current scope could be stored under the former key.
-        let directives = format!("{}, no-store", own_directives.as_deref().unwrap_or(directives));
+        let directives = format!("{directives}, no-store");
         let mut former = request.subrequest(request.method.clone(), request.headers.clone());
         former.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);
         former.target.key.clone_from(&self.key);

@@ -21,7 +21,8 @@ use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::mirror::recorded::{RecordReader, file_len, is_other_file};
 use crate::mirror::scopes::readable_former_key;
 use crate::request::mirrored::{
-    DIGEST_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, name_grants_access, set_header,
+    DIGEST_HEADER, IMPORTED_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, name_grants_access,
+    set_header,
 };
 use crate::upstream::OriginError;
 
@@ -67,12 +68,18 @@ impl MirrorFetch<'_> {
             }
             return Ok(false);
         }
-        mirrors.cache.warn_republished(request);
+        let renewed = stored.as_ref().filter(|stored| {
+            has_copy && request_etag.is_some() && stored.get(ETAG) == request_etag
+        });
+        // An import's `ETag` is its digest, so another one from the service shows no change.
+        if is_other || !renewed.is_some_and(|stored| stored.contains_key(IMPORTED_HEADER)) {
+            mirrors.cache.warn_republished(request);
+        }
+        if renewed.is_some() {
+            return Ok(true);
+        }
         let is_readable = match (&stored, records.as_ref().zip(recorded.as_ref())) {
             _ if !has_copy => false,
-            (Some(stored), _) if request_etag.is_some() && stored.get(ETAG) == request_etag => {
-                return Ok(true);
-            }
             (None, Some((records, (path, file)))) => records.serves(path, file).await,
             _ => stored.is_some(),
         };

@@ -4,6 +4,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use sha2::{Digest as _, Sha512};
 use straightway_testing::wait_until;
+use tempfile::NamedTempFile;
 
 use super::KEEP;
 use crate::origins::kinds::sha256;
@@ -98,6 +99,14 @@ fn wait_for_warning(site: &Site) {
     wait_until("the log tells of it", || site.log().contains("has changed a kept file"));
 }
 
+fn give_route_a_login(site: &mut Site) -> NamedTempFile {
+    let login = NamedTempFile::new().unwrap();
+    std::fs::write(&login, "user:secret").unwrap();
+    site.edit_settings(|text| format!("{text}credentials_file = '{}'\n", login.path().display()));
+    site.restart();
+    login
+}
+
 fn with_login(site: &Site, login: &'static str) -> Puller {
     Puller { login: Some(login), ..site.client() }
 }
@@ -146,6 +155,25 @@ fn a_file_that_is_kept_by_its_path_stays() {
 }
 
 #[test]
+fn an_import_causes_no_warning_and_outlasts_a_new_login_of_its_route() {
+    let (service, centre) = WHEEL.start(true);
+    centre.warm(WHEEL.name, KEEP);
+    let mut site = Site::connected(&WHEEL.route(&service));
+    site.run(&["import", &centre.export(&["--kept"]), "--keep", "forever"]);
+    site.run(&["purge", "--soft", &WHEEL.path()]);
+    WHEEL.assert_installs(&site.client(), OLD);
+    wait_until_idle(&site.node);
+    assert!(!site.log().contains("has changed a kept file"));
+
+    let _login = give_route_a_login(&mut site);
+    let downloads = service.asked(WHEEL.file).len();
+    WHEEL.publish(&service, NEW, true);
+    WHEEL.assert_installs(&site.client(), OLD);
+    WHEEL.assert_installs(&with_login(&site, "Bearer ann"), OLD);
+    assert_eq!(service.asked(WHEEL.file).len(), downloads);
+}
+
+#[test]
 fn a_first_keep_takes_the_present_bytes() {
     let (service, site) = WHEEL.start(true);
     site.warm(WHEEL.name, &[]);
@@ -179,7 +207,7 @@ fn other_bytes_do_not_take_the_place_of_a_lost_file() {
 
 #[test]
 fn a_private_file_stays_for_its_login_until_that_is_refused() {
-    let (service, site) = WHEEL.start(true);
+    let (service, mut site) = WHEEL.start(true);
     let publish = |body: &'static str, subtype: &'static str| {
         WHEEL.publish(&service, body, true);
         service.decides(WHEEL.file, move |asked| match asked.field("authorization") {
@@ -206,6 +234,9 @@ fn a_private_file_stays_for_its_login_until_that_is_refused() {
         assert_eq!(WHEEL.pull(&ann)[1], OLD);
         WHEEL.assert_installs(&with_login(&site, "Bearer bob"), NEW);
     }
+    let _login = give_route_a_login(&mut site);
+    let ann = with_login(&site, "Bearer ann");
+    assert_eq!(WHEEL.pull(&ann)[1], OLD);
     service.decides(WHEEL.file, |_| Reply::status(401));
     assert_eq!(ann.get(&WHEEL.path()).unwrap().status, 401);
 }
