@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize as _;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
+use straightway_proxy::Route;
 use thiserror::Error;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -449,6 +450,15 @@ pub(crate) fn route_conflict_warning(
             "no request gets here, because {name} takes them all; put the narrower route first"
         ));
     }
+    if let Some(conflict_index) =
+        earlier.iter().position(|earlier| is_other_kind_at_same_url(earlier, last_route))
+    {
+        let name = name(conflict_index);
+        return Some(format!(
+            "this mirror and {name} are of different kinds but have one URL, so ls, verify, prune and export cannot tell their files \
+             apart; give each the URL of its own service, or none on an offline node"
+        ));
+    }
     let conflict_index = earlier.iter().position(|earlier| earlier.mixes_with(last_route))?;
     let pair = [last_route, &earlier[conflict_index]];
     let advice = if pair.iter().any(|route| route.bucket.is_some())
@@ -473,6 +483,14 @@ pub(crate) fn route_conflict_warning(
     Some(format!(
         "this route and {name} share stored responses, although their {differing_setting} differ; {advice}"
     ))
+}
+
+/// A key names the origin's URL and not the kind, so it belongs to the first mirror with that URL.
+fn is_other_kind_at_same_url(first: &RouteSettings, second: &RouteSettings) -> bool {
+    let root = |route: &RouteSettings| Route::new(route.clone()).root();
+    let mirrors = first.mirror.as_ref().zip(second.mirror.as_ref());
+    mirrors.is_some_and(|(first, second)| first.preset != second.preset)
+        && root(first) == root(second)
 }
 
 /// Records a warning if `origin` is a local folder that does not exist.

@@ -135,6 +135,16 @@ fn a_hidden_mirror_is_warned_of() {
 }
 
 #[test]
+fn mirrors_of_different_kinds_with_one_url_are_warned_of() {
+    let origin = Origin::start();
+    for (npm_path, is_warned_of) in [("", true), ("/npm", false)] {
+        let mirrors = format!("mirror = ['pypi={0}/simple/', 'npm={0}{npm_path}']", origin.url());
+        let log = Setup::start(&mirrors, &[]).log();
+        assert_eq!(log.contains("different kinds but have one URL"), is_warned_of, "{log}");
+    }
+}
+
+#[test]
 fn a_registry_without_its_url_is_a_usage_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
     let output = command.args(["serve", "--print-config"]).env("STRAIGHTWAY_MIRROR", "npm");
