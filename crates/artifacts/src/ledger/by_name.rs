@@ -85,8 +85,9 @@ pub(super) async fn covered_responses(
     for (key, (root, version)) in listing.await?? {
         let mut content = StemSummary::default();
         if kind.has_blobs() {
-            content =
-                responses.summarize_stem(&key).await.unwrap_or_else(|_| StemSummary::unknown());
+            // A member that has just started is still sorting its keys, so it cannot list those below a stem.
+            let summary = responses.summarize_key(&key).await;
+            content = summary.map_or_else(|_| StemSummary::unknown(), Option::unwrap_or_default);
         }
         let target = if kind.is_hub() { &content.commit } else { &content.digest };
         let is_pointer = is_removed(target.as_ref()) && version.is_some() && version != *target;

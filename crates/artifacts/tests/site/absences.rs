@@ -116,10 +116,14 @@ fn a_tag_of_a_removed_version_goes_although_a_kept_version_has_had_its_path() {
         site.service.state().is_down = true;
         site.kill(absent);
         settle(&site);
-        site.run((absent + 1) % 3, Command::Remove(image.version(2)));
+        let outcome = site.run((absent + 1) % 3, Command::Remove(image.version(2)));
         site.start_machine(absent).expect("a start");
         settle(&site);
-        assert!(stored_digests(&site).iter().all(|digest| *digest == kept_digest));
+        let digests = stored_digests(&site);
+        assert!(
+            digests.iter().all(|digest| *digest == kept_digest),
+            "after {outcome:?}, member {absent} has {digests:?} and not only {kept_digest}"
+        );
         assert_ne!(tagged(&site), Some(image.version(2)));
         assert_eq!(site.download(absent, image.version(0)), Ok(()));
     }

@@ -149,11 +149,10 @@ impl ResponseStore {
 
     /// Summarizes the successful responses cached under the key `stem` and under keys that start with `{stem}#`.
     pub async fn summarize_stem(&self, stem: &str) -> Result<StemSummary, StoreError> {
-        let store = self.uncounted();
         // Skip the listing for a blob (a file stored by digest), because the only keys under it are its slices.
         let related_keys = match ResponseKey::parse(stem).form {
             KeyForm::Blob => Vec::new(),
-            _ => store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?,
+            _ => self.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?,
         };
         let mut content = StemSummary::default();
         // Skip slices. Each slice is stored with response headers, so it would be mistaken for a whole body.
@@ -162,12 +161,19 @@ impl ResponseStore {
             .map(String::as_str)
             .filter(|key| !ResponseKey::parse(key).is_slice());
         for key in [stem].into_iter().chain(related_keys) {
-            let entry = store.reopen(key).await?;
-            if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
-                content = content.merged(self.summarize_entry(&entry));
+            if let Some(summary) = self.summarize_key(key).await? {
+                content = content.merged(summary);
             }
         }
         Ok(content)
+    }
+
+    /// Summarizes the response under `key` alone, or returns `None` if no successful one is stored. Unlike [`Self::summarize_stem`], this
+    /// works while the cache sorts its keys after a start.
+    pub async fn summarize_key(&self, key: &str) -> Result<Option<StemSummary>, StoreError> {
+        let entry = self.uncounted().reopen(key).await?;
+        let entry = entry.filter(|entry| entry.head.status().as_u16() < 400);
+        Ok(entry.map(|entry| self.summarize_entry(&entry)))
     }
 
     /// Purges the key `stem` and all keys that start with `{stem}#`. If there are few such keys, they are purged individually instead of by
