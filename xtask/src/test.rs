@@ -65,7 +65,7 @@ const STEPS: &[Step] = &[
         tally.cargo("doctests", &[&["test", "--doc"][..], WHICH].concat(), &[]);
     }),
     step("cases", Some(Level::Ci), 30, |tally, _| proxy::cases(tally)),
-    step("lint-rest", Some(Level::All), 45, |tally, _| lint_rest::lint_rest(tally)),
+    step("lint-rest", Some(Level::Ci), 45, |tally, _| lint_rest::lint_rest(tally)),
     step("site", Some(Level::All), 30, |tally, _| site(tally)),
     step("ratchet", Some(Level::All), 30, |tally, _| ratchet(tally)),
     step("soak", Some(Level::All), 30, |tally, _| soak(tally)),

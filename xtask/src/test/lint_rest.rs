@@ -6,6 +6,13 @@ use super::{LOOM_ENVIRONMENT, LOOM_PACKAGES, Tally};
 
 const WORKSPACES: [&str; 4] = ["bench", "bench/servers", "fuzz", "fuzz/node"];
 const NO_WARNINGS: &[&str] = &["--", "-D", "warnings"];
+/// With one folder and one profile, the workspaces share the dependencies that they have in common. Their C code is compiled but never
+/// run, so it needs no optimiser.
+const SHARED_BUILD: &[(&str, &str)] = &[
+    ("CARGO_TARGET_DIR", "target/lint"),
+    ("CARGO_PROFILE_DEV_OPT_LEVEL", "0"),
+    ("CARGO_PROFILE_DEV_DEBUG", "false"),
+];
 
 pub(super) fn lint_rest(tally: &mut Tally) {
     let files = super::output_of("git", "ls-files bench/*.rs fuzz/*.rs crates/*/tests/prost/*.rs");
@@ -22,7 +29,6 @@ pub(super) fn lint_rest(tally: &mut Tally) {
     for folder in WORKSPACES {
         let manifest = format!("--manifest-path={folder}/Cargo.toml");
         let args = [&["clippy", &manifest, "--workspace", "--all-targets"], NO_WARNINGS].concat();
-        // In one folder, the workspaces share the dependencies that they have in common.
-        tally.cargo("lint-rest", &args, &[("CARGO_TARGET_DIR", "target/lint")]);
+        tally.cargo("lint-rest", &args, SHARED_BUILD);
     }
 }
