@@ -165,6 +165,15 @@ fn a_member_without_a_majority_answers_at_once() {
 }
 
 #[test]
+fn an_own_version_that_it_does_not_know_is_absent_only_if_it_may_serve() {
+    let [staying, going] = [1, 2].map(|number| Repository::Own.version(number));
+    let import = |version| Step::Run(0, Command::Import(version, Some(HoldTime::Forever)));
+    let removal = Step::Run(0, Command::Remove(going));
+    let losses = [false, true].map(Step::LoseMajority);
+    passes(offline_site(3), [&[import(staying), import(going), removal], &losses[..]].concat());
+}
+
+#[test]
 fn on_request_it_serves_what_is_kept_until_it_learns_of_a_removal() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&[

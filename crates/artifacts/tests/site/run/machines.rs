@@ -44,8 +44,8 @@ impl Run {
             && self.needed_machine != Some(self.site.machines[index].number)
     }
 
-    /// Each member must answer at once: with 503, with the right bytes of a file that it may serve, or with the service's 404 for one that
-    /// is not kept.
+    /// Each member must answer at once: with 503, with the right bytes of a file that it may serve, or with 404 for one that is not kept.
+    /// The 404 is the service's, or that of a member that may serve its own names as it knows them.
     pub(super) fn lose_majority(&mut self, may_serve: bool) -> Result<(), Violation> {
         if self.site.machines.len() == 1 {
             return Ok(());
@@ -74,7 +74,8 @@ impl Run {
             let (answer, time) = self.site.finish(download).expect("an end");
             let may_be_kept = self.models.iter().any(|model| model.may_be_held(version, now_ms()));
             let is_allowed = may_serve && may_be_kept && version.repository != Repository::Gated;
-            let is_gone = self.site.service.state().withdrawn.contains(&version)
+            let is_gone = (self.site.service.state().withdrawn.contains(&version)
+                || may_serve && version.repository == Repository::Own)
                 && !self.models.iter().all(|model| model.is_kept(version, now_ms()));
             if time >= Duration::from_secs(1)
                 || !(answer == Err(503)
