@@ -10,11 +10,14 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use http::HeaderMap;
 use http::header::CACHE_CONTROL;
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{ArtifactName, HubRequest, StorageForm};
 
 use super::keys::{self, KeyScope};
+use super::reader::MirrorReader;
+use super::recorded::{RecordReader, is_other_file};
 use super::service::MirrorService;
 use super::steps::{MirrorResult, StepSource};
 use crate::cache::response::ProxyResponse;
@@ -32,7 +35,7 @@ const AT_ANY_AGE: &str = "only-if-cached, max-stale";
 
 /// The stored counterpart of a cache request in the former scope of its route.
 struct FormerEntry<'a> {
-    mirrors: &'a MirrorService,
+    mirrors: &'a Arc<MirrorService>,
     source: &'a StepSource,
     request: &'a ProxyRequest,
     key: String,
@@ -67,7 +70,7 @@ impl StepSource {
 
 /// Returns the key of the entry in the former scope that answers `request` if the service fails.
 pub(super) async fn readable_former_key(
-    mirrors: &MirrorService,
+    mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
 ) -> Option<String> {
     let former = FormerEntry::find(mirrors, &StepSource::Cache, request)?;
@@ -81,7 +84,7 @@ fn may_have_ledger_files(mirrors: &MirrorService) -> bool {
 
 impl<'a> FormerEntry<'a> {
     fn find(
-        mirrors: &'a MirrorService,
+        mirrors: &'a Arc<MirrorService>,
         source: &'a StepSource,
         request: &'a ProxyRequest,
     ) -> Option<Self> {
@@ -171,7 +174,21 @@ impl<'a> FormerEntry<'a> {
         former.needs_verified = request.needs_verified;
         let result = self.source.clone().read_entry(mirrors.cache.clone(), Arc::new(former)).await;
         let response = miss_as_none(result).ok_or_log("a kept response cannot be read")??;
+        if never_expires && self.contradicts_record(response.head.headers()).await {
+            return None;
+        }
         matches!(response.head.status().as_u16(), ..400 | 412 | 416).then_some(response)
+    }
+
+    /// Whether the entry's `headers` are those of another build than the kept one, which a later keep has taken in the current scope.
+    async fn contradicts_record(&self, headers: &HeaderMap) -> bool {
+        let Self { mirrors, request, .. } = *self;
+        let Some(mirror_request) = request.mirror_request.as_deref() else { return false };
+        let reader = MirrorReader::for_step(mirrors, request, mirror_request);
+        let place = &mirror_request.located.place;
+        RecordReader::load(reader, place).await.is_some_and(|records| {
+            records.kept_file(place).is_some_and(|(_, file)| is_other_file(headers, file))
+        })
     }
 
     async fn is_readable(&self) -> bool {

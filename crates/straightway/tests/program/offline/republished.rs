@@ -15,6 +15,7 @@ use crate::process::Client;
 
 const OLD: &str = "the former bytes";
 const NEW: &str = "the latest bytes";
+const UNREPEATED: &str = "bytes that no record repeats";
 const WHEEL: Package = Package {
     kind: "pypi",
     name: "pypi:a==1.0",
@@ -93,6 +94,21 @@ impl Package {
         assert_eq!(file, body, "{}", self.kind);
         assert!(index.contains(&self.digest(body)) && index.contains(body), "{index}");
     }
+}
+
+fn publish_unrepeated(service: &Origin) {
+    let link = format!("<a href=\"{}#sha256={}\">a</a>", WHEEL.file, WHEEL.digest(UNREPEATED));
+    service.answers(WHEEL.index, [Reply::ok(link).with("content-type: text/html")]);
+    service.answers(WHEEL.file, [Reply::ok(UNREPEATED)]);
+}
+
+fn lose_unrepeated(site: &mut Site) {
+    site.restart_with_cache(|bytes| {
+        while let Some(start) = memchr::memmem::find(bytes, UNREPEATED.as_bytes()) {
+            bytes[start] ^= 1;
+        }
+    });
+    site.try_run(&["verify", WHEEL.name]);
 }
 
 fn wait_for_warning(site: &Site) {
@@ -174,6 +190,17 @@ fn an_import_causes_no_warning_and_outlasts_a_new_login_of_its_route() {
 }
 
 #[test]
+fn a_build_from_before_the_login_of_its_route_does_not_replace_a_lost_one() {
+    let (service, mut site) = WHEEL.start(true);
+    site.warm(WHEEL.name, &[]);
+    let _login = give_route_a_login(&mut site);
+    publish_unrepeated(&service);
+    site.warm(WHEEL.name, KEEP);
+    lose_unrepeated(&mut site);
+    assert_eq!(WHEEL.pull(&site.client())[1], UNREPEATED);
+}
+
+#[test]
 fn a_first_keep_takes_the_present_bytes() {
     let (service, site) = WHEEL.start(true);
     site.warm(WHEEL.name, &[]);
@@ -185,24 +212,16 @@ fn a_first_keep_takes_the_present_bytes() {
 #[test]
 fn other_bytes_do_not_take_the_place_of_a_lost_file() {
     let (service, mut site) = WHEEL.start(true);
-    let file = "bytes that no record repeats";
-    let link = format!("<a href=\"{}#sha256={}\">a</a>", WHEEL.file, WHEEL.digest(file));
-    service.answers(WHEEL.index, [Reply::ok(link).with("content-type: text/html")]);
-    service.answers(WHEEL.file, [Reply::ok(file)]);
+    publish_unrepeated(&service);
     site.warm(WHEEL.name, KEEP);
     let backup = site.export(&["--kept"]);
     WHEEL.publish(&service, NEW, true);
-    site.restart_with_cache(|bytes| {
-        while let Some(start) = memchr::memmem::find(bytes, file.as_bytes()) {
-            bytes[start] ^= 1;
-        }
-    });
-    site.try_run(&["verify", WHEEL.name]);
+    lose_unrepeated(&mut site);
     WHEEL.assert_installs(&site.client(), NEW);
     wait_until_idle(&site.node);
     assert!(!site.try_run(&["verify", WHEEL.name]).status.success());
     site.run(&["import", "--repair", &backup]);
-    assert_eq!(WHEEL.pull(&site.client())[1], file);
+    assert_eq!(WHEEL.pull(&site.client())[1], UNREPEATED);
 }
 
 #[test]
