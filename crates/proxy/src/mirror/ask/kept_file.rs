@@ -72,7 +72,10 @@ impl MirrorFetch<'_> {
             has_copy && request_etag.is_some() && stored.get(ETAG) == request_etag
         });
         // An import's `ETag` is its digest, so another one from the service shows no change.
-        if is_other || !renewed.is_some_and(|stored| stored.contains_key(IMPORTED_HEADER)) {
+        let may_be_same = renewed.is_some_and(|stored| {
+            stored.contains_key(IMPORTED_HEADER) && !states_other_bytes(stored, headers)
+        });
+        if is_other || !may_be_same {
             mirrors.cache.warn_republished(request);
         }
         if renewed.is_some() {
@@ -194,12 +197,18 @@ fn is_other_text(stored: &HeaderMap, new: &HeaderMap) -> bool {
 
 /// Equal digests prove nothing, because the new one may come from a page on which the node has stated the kept one.
 fn may_differ(stored: &HeaderMap, new: &HeaderMap) -> bool {
-    fn differ<T: PartialEq>([stored, new]: [Option<T>; 2]) -> Option<bool> {
-        Some(stored? != new?)
-    }
     let both = [stored, new];
     let validators = differ(both.map(|headers| headers.get(WITNESS_HEADER).or(headers.get(ETAG))))
         .or_else(|| differ(both.map(|headers| headers.get(LAST_MODIFIED))));
+    validators == Some(true) || states_other_bytes(stored, new)
+}
+
+fn states_other_bytes(stored: &HeaderMap, new: &HeaderMap) -> bool {
+    let both = [stored, new];
     let digests = differ(both.map(|headers| headers.get(DIGEST_HEADER)));
-    [validators, digests, differ(both.map(file_len))].contains(&Some(true))
+    [digests, differ(both.map(file_len))].contains(&Some(true))
+}
+
+fn differ<T: PartialEq>([stored, new]: [Option<T>; 2]) -> Option<bool> {
+    Some(stored? != new?)
 }

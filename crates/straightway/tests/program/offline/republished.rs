@@ -190,6 +190,19 @@ fn an_import_causes_no_warning_and_outlasts_a_new_login_of_its_route() {
 }
 
 #[test]
+fn a_new_length_of_an_import_that_is_kept_by_its_path_is_warned_of() {
+    let (service, centre) = WHEEL.start(true);
+    centre.warm(WHEEL.name, KEEP);
+    let site = Site::connected(&WHEEL.route(&service));
+    site.run(&["import", &centre.export(&["--kept"])]);
+    site.warm(&WHEEL.path(), KEEP);
+    WHEEL.publish(&service, "a longer build than the first", true);
+    site.run(&["purge", "--soft", &WHEEL.path()]);
+    assert_eq!(WHEEL.pull(&site.client())[1], OLD);
+    wait_for_warning(&site);
+}
+
+#[test]
 fn a_build_from_before_the_login_of_its_route_does_not_replace_a_lost_one() {
     let (service, mut site) = WHEEL.start(true);
     site.warm(WHEEL.name, &[]);
