@@ -1,6 +1,6 @@
 //! Sends one client's request to the origin, and updates the cache from the response.
 //!
-//! [`OriginFetch::run`] sends the request with the modifications in its [`FetchPlan`]. The response either revalidates the stale response,
+//! An [`OriginFetch`] sends the request with the modifications in its [`FetchPlan`]. The response either revalidates the stale response,
 //! is stored whole or in slices, or is forwarded uncached. If a modification made the response useless to the client, the request is
 //! repeated unmodified.
 mod excess;
