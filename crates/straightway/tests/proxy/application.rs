@@ -86,7 +86,8 @@ fn jupyter_gives_a_file_only_to_the_user_who_logged_in() {
     let notes = "the notes of one user";
     site.put_file("notes.txt", notes.as_bytes());
     let cookie = site.log_in();
-    let wrong = format!("{}=wrong", cookie.rsplit_once("=\"").expect("a signed cookie").0);
+    let (xsrf, session) = cookie.split_once("; ").expect("two cookies");
+    let wrong = format!("{xsrf}; {}=wrong", session.split_once('=').expect("a name").0);
     // The API refuses a request whose `Origin` is not its `Host`, so it needs `--host-header client`.
     for path in ["/api/contents/notes.txt", "/files/notes.txt"] {
         // The second round would meet what the first one has stored.
