@@ -55,7 +55,7 @@ pub(crate) fn drain_at_shutdown(eviction: &EvictionContext) {
         orphans.into_iter().filter_map(|orphan| eviction.resolve_orphan(&orphan))
     {
         for part in 0..part_count {
-            eviction.catalog.subtract_live_bytes(
+            eviction.catalog.release_extent(
                 eviction.catalog.index.remove(eviction.catalog.part_hash(body_id, part)),
             );
         }
@@ -119,6 +119,7 @@ impl EvictionContext {
                     .descriptions
                     .find(version)
                     .or_else(|| self.reads.load_header_blocking(version).ok());
+                self.catalog.descriptions.remove(version);
                 self.segments.pins.unpin(first_region);
                 description.as_deref().and_then(body_and_part_count)
             }
@@ -182,6 +183,20 @@ mod tests {
         let (_, whole) = body_and_part_count(&description).expect("in parts");
         assert!(whole < with_parts, "{whole} of {with_parts}");
         wait_until("removed parts", || parts(cache.engine()) == whole);
+    }
+
+    #[tokio::test]
+    async fn the_descriptions_of_replaced_and_removed_objects_and_of_their_parts_are_freed() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(64 << 20);
+        let cache = builder.open().await.expect("opens");
+        for len in [100, 100, 2 << 20, 2 << 20] {
+            cache.store("key", vec![1; len].into()).await.expect("stored");
+            assert!(cache.lookup("key").await.expect("read").is_some());
+        }
+        assert!(cache.metadata_cache_bytes() > 0);
+        cache.remove("key").await.expect("removed");
+        wait_until("freed descriptions", || cache.metadata_cache_bytes() == 0);
     }
 
     #[tokio::test]

@@ -118,7 +118,7 @@ impl Catalog {
     /// Cleans up after the index entry `previous` was replaced or removed: updates its segment's live bytes, and queues its body parts for
     /// removal.
     pub(crate) fn release_replaced(&self, previous: Option<Location>) {
-        self.subtract_live_bytes(previous);
+        self.release_extent(previous);
         if let Some(location) = previous {
             self.queue_orphaned_parts(location);
         }
@@ -129,10 +129,22 @@ impl Catalog {
         self.segments.space.lock().map.add_live(hash, location);
     }
 
-    /// Subtracts the size of the removed entry at `location`, if any, from its segment's live bytes.
-    pub(crate) fn subtract_live_bytes(&self, location: Option<Location>) {
-        if let Some(location) = location {
-            self.segments.space.lock().map.remove_live(location, |hash| self.index.find(hash));
+    /// Subtracts the size of the removed entry at `location`, if any, from its segment's live bytes, and forgets its description. That of a
+    /// divided body stays, because it names the parts that are still to be removed.
+    pub(crate) fn release_extent(&self, location: Option<Location>) {
+        let Some(location) = location else { return };
+        self.segments.space.lock().map.remove_live(location, |hash| self.index.find(hash));
+        if location.role() != ExtentRole::Divided {
+            self.forget_description(location);
+        }
+    }
+
+    /// Frees the cached description of an extent that has left the index, which would otherwise stay until others displace it.
+    pub(crate) fn forget_description(&self, location: Location) {
+        let seq =
+            self.segments.space.lock().map.segment_of_mut(location).map(|segment| segment.seq);
+        if let Some(seq) = seq {
+            self.descriptions.remove(Version { unit: location.offset_units(), seq });
         }
     }
 
@@ -213,7 +225,7 @@ impl Catalog {
     /// index here.
     pub(crate) fn forget_unreadable(&self, hash: u64, location: Location) {
         if self.dropped_entries.remove_and_record(hash, || self.index.remove_if(hash, location)) {
-            self.subtract_live_bytes(Some(location));
+            self.release_extent(Some(location));
             self.counters.checksum_failures.add(1);
             tracing::warn!(
                 offset = location.offset_units() * UNIT_BYTES,

@@ -30,16 +30,17 @@ impl DurableState {
                 match self.insert_entry(description.hash, location.with_use_count(use_count)) {
                     // Undo the metadata update: the object was evicted after the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
-                        self.catalog
-                            .subtract_live_bytes(self.catalog.index.remove(description.hash));
+                        self.catalog.release_extent(self.catalog.index.remove(description.hash));
                         is_rejected = true;
                     }
                     Ok(old_location) => {
                         parts_guard.into_iter().for_each(PartsGuard::disarm);
                         // Free the replaced object's body parts, unless this is a metadata update that still uses them.
-                        old_location.filter(|_| !renews).into_iter().for_each(|old_location| {
-                            self.catalog.queue_orphaned_parts(old_location);
-                        });
+                        match old_location {
+                            Some(old) if renews => self.catalog.forget_description(old),
+                            Some(old) => self.catalog.queue_orphaned_parts(old),
+                            None => {}
+                        }
                     }
                     Err(IndexFull) => is_rejected = true,
                 }
@@ -69,7 +70,7 @@ impl DurableState {
                 Ok(Some(_)) => Vec::new(),
                 // The entry was dropped after the move was accepted. Remove it again, because a purge's cleanup may rely on it being gone.
                 Ok(None) => {
-                    self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
+                    self.catalog.release_extent(self.catalog.index.remove(hash));
                     vec![hash]
                 }
                 Err(IndexFull) => vec![hash],
@@ -81,7 +82,7 @@ impl DurableState {
             }
             IndexChange::RemoveParts(hashes) => {
                 for hash in hashes {
-                    self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
+                    self.catalog.release_extent(self.catalog.index.remove(hash));
                 }
                 Vec::new()
             }
@@ -138,12 +139,12 @@ impl DurableState {
         let insert_result =
             if has_room { self.catalog.index.insert(hash, location) } else { Err(IndexFull) };
         let previous = insert_result.inspect_err(|IndexFull| {
-            self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
+            self.catalog.release_extent(self.catalog.index.remove(hash));
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);
         })?;
         self.catalog.add_live_bytes(hash, location);
-        self.catalog.subtract_live_bytes(previous);
+        self.catalog.release_extent(previous);
         Ok(previous)
     }
 }
