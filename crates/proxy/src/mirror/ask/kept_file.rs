@@ -11,7 +11,7 @@ use http::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{HubQuery, HubRequest};
+use straightway_mirrors::{Digest, HubQuery, HubRequest};
 
 use super::MirrorFetch;
 use crate::logged::LoggedResult as _;
@@ -22,7 +22,7 @@ use crate::mirror::recorded::{RecordReader, file_len, is_other_file};
 use crate::mirror::scopes::readable_former_key;
 use crate::request::mirrored::{
     DIGEST_HEADER, IMPORTED_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, name_grants_access,
-    set_header,
+    parse_header, set_header,
 };
 use crate::upstream::OriginError;
 
@@ -200,13 +200,16 @@ fn may_differ(stored: &HeaderMap, new: &HeaderMap) -> bool {
     let both = [stored, new];
     let validators = differ(both.map(|headers| headers.get(WITNESS_HEADER).or(headers.get(ETAG))))
         .or_else(|| differ(both.map(|headers| headers.get(LAST_MODIFIED))));
-    validators == Some(true) || states_other_bytes(stored, new)
+    let digests = differ(both.map(|headers| headers.get(DIGEST_HEADER)));
+    [validators, digests, differ(both.map(file_len))].contains(&Some(true))
 }
 
+/// Whether the lengths differ, or digests of the same algorithm.
 fn states_other_bytes(stored: &HeaderMap, new: &HeaderMap) -> bool {
     let both = [stored, new];
-    let digests = differ(both.map(|headers| headers.get(DIGEST_HEADER)));
-    [digests, differ(both.map(file_len))].contains(&Some(true))
+    let digests = both.map(|headers| parse_header::<Digest>(headers, &DIGEST_HEADER));
+    matches!(digests, [Some(stored), Some(new)] if stored.algorithm() == new.algorithm() && stored != new)
+        || differ(both.map(file_len)) == Some(true)
 }
 
 fn differ<T: PartialEq>([stored, new]: [Option<T>; 2]) -> Option<bool> {
