@@ -17,7 +17,7 @@ pub struct Options {
     pub seconds: f64,
     /// The size of the largest object, and the limit on all objects of one case.
     pub data_bytes: u64,
-    /// Whether the table and the chart go into the manual.
+    /// Whether the chart goes into the manual.
     pub writes_docs: bool,
     /// The parts to run. An empty list selects all, as it does for `workloads` and `rivals`.
     parts: Vec<String>,

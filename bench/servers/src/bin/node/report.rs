@@ -9,10 +9,7 @@ use crate::meter::Sample;
 use crate::options::Options;
 
 const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-const CHART: &str = "benchmarks.svg";
-/// The commands that write the two sections of the manual. Comments with them stand before and after their results.
-const FOR_MIRRORS: &str = "cargo xtask bench node mirrored requests --docs";
-const FOR_OTHERS: &str = "cargo xtask bench node --docs";
+const CHART: &str = "serving.svg";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -105,9 +102,7 @@ pub struct Report {
     /// The machine and the options, as a sentence.
     conditions: String,
     rows: Vec<Row>,
-    first_tables: Vec<String>,
     tables: Vec<String>,
-    mirror_tables: Vec<String>,
     notes: Vec<String>,
     pub has_failures: bool,
 }
@@ -135,9 +130,7 @@ impl Report {
         Self {
             conditions,
             rows: Vec::new(),
-            first_tables: Vec::new(),
             tables: Vec::new(),
-            mirror_tables: Vec::new(),
             notes: Vec::new(),
             has_failures: false,
         }
@@ -160,19 +153,9 @@ impl Report {
         }
     }
 
-    /// Adds Markdown that precedes the main table.
-    pub fn add_first_table(&mut self, table: String) {
-        self.first_tables.push(table);
-    }
-
     /// Adds Markdown that follows the main table.
     pub fn add_table(&mut self, table: String) {
         self.tables.push(table);
-    }
-
-    /// Adds Markdown to the section about mirrors.
-    pub fn add_mirror_table(&mut self, table: String) {
-        self.mirror_tables.push(table);
     }
 
     /// Adds a note that explains missing figures.
@@ -187,42 +170,30 @@ impl Report {
         self.note(note);
     }
 
-    /// Prints the sections that have results, and writes them with the chart into the manual or below `bench/target`.
+    /// Prints the results, and writes them with the chart below `bench/target`. The manual gets only the chart.
     pub fn write(&self, stolen_share: f64, into_manual: bool) -> io::Result<()> {
-        let folder =
-            Path::new(TOP).join(if into_manual { "docs/internals" } else { "bench/target/node" });
+        let folder = Path::new(TOP).join("bench/target/node");
         fs::create_dir_all(&folder)?;
         let path = fs::canonicalize(&folder)?.join("measurements.md");
-        let mut page = if into_manual { fs::read_to_string(&path)? } else { String::new() };
-        let sections =
-            [(FOR_MIRRORS, self.mirror_tables.clone()), (FOR_OTHERS, self.other_tables())];
-        for (command, tables) in sections.into_iter().filter(|(_, tables)| !tables.is_empty()) {
-            let text = self.markdown(stolen_share, tables);
-            println!("\n{text}");
-            page = if into_manual { replace_results(&page, command, &text)? } else { page + &text };
-        }
+        let page = self.markdown(stolen_share);
+        println!("\n{page}");
         fs::write(&path, page)?;
         if !self.rows.is_empty() {
             let bars: Vec<_> = self.rows.iter().filter_map(Row::bar).collect();
-            fs::write(folder.join(CHART), chart::svg(&bars))?;
+            let chart = chart::svg(&bars);
+            fs::write(folder.join(CHART), &chart)?;
+            if into_manual {
+                fs::write(Path::new(TOP).join("docs/reference").join(CHART), chart)?;
+            }
         }
         println!("wrote {}", path.display());
         Ok(())
     }
 
-    fn markdown(&self, stolen_share: f64, tables: Vec<String>) -> String {
+    fn markdown(&self, stolen_share: f64) -> String {
         let percent = stolen_share * 100.0;
         let mut blocks =
             vec![format!("{}\nThe host took {percent:.1} % of the time.\n", self.conditions)];
-        blocks.extend(tables);
-        if !self.notes.is_empty() {
-            blocks.push(self.notes.iter().map(|note| format!("- {note}\n")).collect());
-        }
-        blocks.join("\n")
-    }
-
-    fn other_tables(&self) -> Vec<String> {
-        let mut blocks = self.first_tables.clone();
         if !self.rows.is_empty() {
             blocks.push(format!(
                 "![The node's cost in each case, as a multiple of the cheapest rival's]({CHART})\n"
@@ -237,19 +208,11 @@ impl Report {
             );
         }
         blocks.extend(self.tables.iter().cloned());
-        blocks
+        if !self.notes.is_empty() {
+            blocks.push(self.notes.iter().map(|note| format!("- {note}\n")).collect());
+        }
+        blocks.join("\n")
     }
-}
-
-fn replace_results(page: &str, command: &str, results: &str) -> io::Result<String> {
-    let [begin, end] =
-        ["begin", "end"].map(|word| format!("<!-- {word}: written by `{command}` -->\n"));
-    let around =
-        page.split_once(&begin).and_then(|(before, rest)| Some((before, rest.split_once(&end)?.1)));
-    let (before, after) = around.ok_or_else(|| {
-        io::Error::other(format!("the manual lacks the lines {begin:?} and {end:?}"))
-    })?;
-    Ok(format!("{before}{begin}\n{results}\n{end}{after}"))
 }
 
 /// Formats a value with three significant digits, and commas between thousands.
@@ -275,17 +238,5 @@ mod tests {
             [1.234, 16.34, 231.4, 3094.0, 1_243_000.0].map(rounded),
             ["1.23", "16.3", "231", "3,090", "1,240,000"]
         );
-    }
-
-    #[test]
-    fn the_manual_has_a_place_for_results() {
-        let page = fs::read_to_string(format!("{TOP}/docs/internals/measurements.md")).unwrap();
-        for command in [FOR_MIRRORS, FOR_OTHERS] {
-            let once = replace_results(&page, command, "first\n").unwrap();
-            assert_eq!(
-                replace_results(&once, command, "second\n").unwrap(),
-                replace_results(&page, command, "second\n").unwrap()
-            );
-        }
     }
 }

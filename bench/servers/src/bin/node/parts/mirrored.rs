@@ -48,7 +48,7 @@ pub fn workloads(rig: &Rig, report: &mut Report) -> io::Result<()> {
         table += &table_rows(workload.name, &all, 0, services.hashing_seconds);
         table += &table_rows(workload.name, &all, 1, 0.0);
     }
-    report.add_mirror_table(table);
+    report.add_table(table);
     Ok(())
 }
 

@@ -61,7 +61,7 @@ pub fn requests(rig: &Rig, report: &mut Report) -> io::Result<()> {
     table += &mirrors.hit(report, "npm document with a kept version", "/npm/demo", "")?;
     table += &mirrors.hit(report, "kept tarball", &tarball, "")?;
     table += &mirrors.miss(report, &mut services)?;
-    report.add_mirror_table(table);
+    report.add_table(table);
     Ok(())
 }
 

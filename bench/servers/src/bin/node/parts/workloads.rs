@@ -94,7 +94,7 @@ pub fn on_the_disk(rig: &Rig, report: &mut Report) -> io::Result<()> {
             .add(&title, all.iter().map(|rounds| rounds.figures(|replay| replay.sample)).collect());
         table += &table_rows(workload.name, &all, CPU, workload.cpu_goal);
     }
-    report.add_first_table(table);
+    report.add_table(table);
     Ok(())
 }
 
@@ -114,7 +114,7 @@ pub fn throttled(rig: &Rig, report: &mut Report) -> io::Result<()> {
             compare(rig, report, &title, workload, &[NODE, NGINX, NGINX_THREADED], Some(&disk))?;
         table += &table_rows(workload.name, &all, WALL, WALL_GOAL);
     }
-    report.add_first_table(table);
+    report.add_table(table);
     Ok(())
 }
 
