@@ -215,3 +215,21 @@ fn states_other_bytes(stored: &HeaderMap, new: &HeaderMap) -> bool {
 fn differ<T: PartialEq>([stored, new]: [Option<T>; 2]) -> Option<bool> {
     Some(stored? != new?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stating(algorithm: &str, hex: &str, digits: usize) -> HeaderMap {
+        let digest = format!("{algorithm}:{}", hex.repeat(digits));
+        HeaderMap::from_iter([(DIGEST_HEADER, digest.try_into().unwrap())])
+    }
+
+    #[test]
+    fn only_a_digest_of_the_same_algorithm_states_other_bytes() {
+        let imported = stating("sha512", "a", 128);
+        assert!(states_other_bytes(&imported, &stating("sha512", "b", 128)));
+        assert!(!states_other_bytes(&imported, &imported));
+        assert!(!states_other_bytes(&imported, &stating("sha1", "b", 40)));
+    }
+}
