@@ -90,7 +90,7 @@ impl ServeArgs {
             }
         }
         let settings = &loaded_config.settings;
-        warn_of_unused_settings(settings);
+        explain_ttl(settings);
         let routes = settings.live.routing.routes.clone();
         if !sources.more_options.mirror.is_empty() {
             warn_of_mirrors(&routes, loaded_config.more_options.route.len());
@@ -129,14 +129,10 @@ impl ServeArgs {
     }
 }
 
-/// Warns about settings that have no effect. On a node with origins, also points out that `ttl` applies only to uploaded objects.
-fn warn_of_unused_settings(settings: &Settings) {
-    let warnings = idle::warnings(settings);
-    for (_, warning) in &warnings {
-        tracing::warn!("{warning}");
-    }
-    if warnings.is_empty() && !settings.storage.ttl.is_zero() && settings.live.routing.has_origins()
-    {
+/// On a node with origins, points out that `ttl` applies only to uploaded objects, unless a warning has said so.
+fn explain_ttl(settings: &Settings) {
+    let has_warning = idle::warnings(settings).iter().any(|(key, _)| *key == "ttl");
+    if !has_warning && !settings.storage.ttl.is_zero() && settings.live.routing.has_origins() {
         tracing::info!("ttl holds only for objects that clients PUT; {}", idle::ROUTE_TTL_HINT);
     }
 }

@@ -9,7 +9,7 @@ use super::options::{ConfigError, DEFAULT_FILE, MoreOptions, ServeOptions, as_ta
 use super::outline::{ConfigOutline, check_small_regular_file};
 use super::settings::{TokenAccess, TokenSettings};
 use super::units::parse_percent;
-use super::{token_file, values};
+use super::{idle, token_file, values};
 
 /// The sources of a node's settings: unparsed flags and environment variables, and the configuration file.
 #[derive(Debug, Clone, Default)]
@@ -102,12 +102,14 @@ impl LoadedConfig {
         as_table(&self.options, &self.more_options)
     }
 
-    /// Returns the warnings about the configuration file and about token files, including token files given by flags.
+    /// Returns the warnings about the configuration file, token files and settings without effect, including those given by flags.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let file_warnings =
             self.findings.iter().map(|finding| format!("{}:{finding}", self.path.display()));
         let files = ReferencedFile::all(&self.to_table());
         let token_warnings = files.iter().filter_map(ReferencedFile::permission_warning);
-        file_warnings.chain(token_warnings.map(|warning| format!("warning: {warning}"))).collect()
+        let idle_warnings = idle::warnings(&self.settings).into_iter().map(|(_, warning)| warning);
+        let other_warnings = token_warnings.chain(idle_warnings);
+        file_warnings.chain(other_warnings.map(|warning| format!("warning: {warning}"))).collect()
     }
 }

@@ -96,6 +96,31 @@ fn serve_refuses_a_file_with_the_same_messages() {
 }
 
 #[test]
+fn a_mistyped_private_path_is_named_with_the_route_that_it_leaves_open() {
+    for (private, open_path) in [
+        ("'/hugingface/'", Some("/huggingface/")),
+        ("'/HuggingFace/acme/'", Some("/huggingface/")),
+        ("'/docker/'", Some("/v2/")),
+        ("'/hugingface/', '/huggingface/'", None),
+        ("'/huggingface/acme/'", None),
+        ("'/hug'", None),
+        ("'/builds/'", None),
+        ("'/'", None),
+    ] {
+        let text = format!(
+            "token_file = 't'\nprivate = [{private}]\nmirror = ['huggingface=http://a', 'docker=http://b']"
+        );
+        let dir = folder_with(text.as_bytes());
+        std::fs::write(dir.path().join("t"), "secret").expect("written");
+        let checked = run(dir.path(), &["check"], &[]);
+        assert_eq!(checked.code, Some(0), "{}", checked.stdout);
+        let named_path = checked.stdout.split_once("and leaves \"");
+        let named_path = named_path.and_then(|(_, rest)| rest.split('"').next());
+        assert_eq!(named_path, open_path, "{private}: {}", checked.stdout);
+    }
+}
+
+#[test]
 fn files_work_as_windows_saves_them() {
     let text = GOOD.replace("2GiB", "2MiB").replace('\n', "\r\n");
     let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();

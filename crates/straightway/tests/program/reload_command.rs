@@ -2,6 +2,7 @@
 use serde_json::{Value, json};
 
 use crate::behind_routes::run;
+use crate::origins::site::Site;
 use crate::process::Node;
 
 #[test]
@@ -24,4 +25,16 @@ fn reload_names_changes_and_faults() {
         assert_eq!(refused.status.code(), Some(1));
         assert!(String::from_utf8_lossy(&refused.stderr).contains("max_conections"), "{refused:?}");
     }
+}
+
+#[test]
+fn reload_warns_of_a_mistyped_private_path() {
+    let site = Site::offline("mirror = 'huggingface'");
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "secret").unwrap();
+    let token = token.path().display();
+    site.edit_settings(|old| format!("token_file = '{token}'\nprivate = '/hugingface/'\n{old}"));
+    let output = site.try_run(&["reload"]);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && stderr.contains("\"/huggingface/\" open"), "{output:?}");
 }
