@@ -1,7 +1,7 @@
 //! [`TargetLister`]: fetches the metadata of one `warm` target, and collects the responses that its clients need.
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Uri};
 use serde::de::DeserializeOwned;
 use straightway_mirrors::Digest;
 
@@ -200,7 +200,13 @@ impl TargetLister<'_> {
     ) -> Result<String, WarmError> {
         let path = self.requests.resolve_link(&document.path, link);
         path.filter(|path| path.starts_with(self.mirror_path)).ok_or_else(|| {
-            let reason = "links to files that the mirror does not serve; add their host to allow_hosts in its route";
+            let url = link.split('#').next().and_then(|link| link.parse::<Uri>().ok());
+            let server = url.as_ref().and_then(|url| url.scheme_str().zip(url.authority()));
+            // The part before `@` is a login.
+            let server = server.map_or("their host".to_owned(), |(scheme, authority)| {
+                format!("{scheme}://{}", authority.as_str().rsplit('@').next().unwrap_or_default())
+            });
+            let reason = format!("links to files that the mirror does not serve; add {server} to allow_hosts in its route");
             WarmError::unusable(&document.path, reason)
         })
     }

@@ -308,3 +308,12 @@ fn the_node_warms_by_itself_for_the_holder_of_its_token() {
     assert!(failed["state"] == "failed" && failed["error"].to_string().contains("404"), "{failed}");
     assert_eq!(site.crash().read("a/m", "w"), Some(MIB));
 }
+
+#[test]
+fn a_link_that_leaves_the_mirror_is_named_by_its_server_without_its_login() {
+    let link = "<a href=\"http://user:secret@files.example/demo-1.0.tar.gz#md5=0\">demo</a>";
+    let index = Origin::unrecorded(move |_| Reply::ok(link).with("content-type: text/html"));
+    let site = crate::origins::site::Site::connected(&format!("mirror = 'pypi={}'", index.url()));
+    let error = String::from_utf8(site.try_run(&["warm", "pypi:demo"]).stderr).unwrap();
+    assert!(error.contains("add http://files.example to allow_hosts"), "{error}");
+}
