@@ -72,7 +72,7 @@ pub(super) async fn list(
         let suggestion =
             tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
         WarmError::NotInIndex(format!(
-            "{name} is not in the registry; name a tag or an exact version{suggestion}"
+            "{name} is not in the registry; name a tag or an exact version{suggestion}. A new release may take minutes to appear"
         ))
     })?;
     let tarball =

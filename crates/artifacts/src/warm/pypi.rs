@@ -83,7 +83,7 @@ fn select_locked_release(
         return Err(unusable("has a page without files; check the mirror's login".to_owned()));
     }
     let mut error = WarmError::NotInIndex(format!(
-        "{} is not in {index}; if it comes from another index, name that one's path at the node with --index",
+        "{} is not in {index}; a new release may take minutes to appear. If it comes from another index, name that one's path at the node with --index",
         package.name
     ));
     for version in package.versions_among(files.iter().map(|entry| &*entry.version)) {
@@ -142,9 +142,11 @@ fn select_release(
         files.retain(|entry| !entry.file.is_yanked);
     }
     let version = files.first().map(|entry| entry.version.clone()).ok_or_else(|| {
-        let suggestion = newest_version
-            .as_ref()
-            .map(|newest_version| format!("; the newest one is {newest_version}"));
+        let suggestion = newest_version.as_ref().map(|newest_version| {
+            format!(
+                "; the newest one is {newest_version}, and a new one may take minutes to appear"
+            )
+        });
         format!("is no release in the index{}", suggestion.unwrap_or_default())
     })?;
     Ok((version, files.into_iter().map(|entry| entry.file).collect()))
