@@ -201,8 +201,9 @@ fn is_in_same_set(disk: &FoundDisk, anchor: &FoundDisk) -> bool {
 /// The startup error for when the disks of the previous run are missing. `roster_path` is the file that lists them.
 pub(super) fn missing_disks_error(roster_path: &Path) -> CacheError {
     let reason = format!(
-        "the disks of the node's last run are missing, and only they know what is kept. Mount them, and name them with --cache. If they are \
-         gone for good, delete {}: the node then goes on without their kept files, and an older disk may serve what was purged since",
+        "the disks of the node's last run are missing, and only they know what is kept. Mount them, and check each path \
+         in --cache or `cache` for a typo. If they are gone for good, delete {}: the node then goes on without their kept files, \
+         and an older disk may serve what was purged since",
         roster_path.display()
     );
     CacheError::KeepsAtStake { reason }
