@@ -1,6 +1,8 @@
 //! Warns about valid settings that do not have the effect that their author expects.
+use percent_encoding::percent_decode_str;
+
 use super::groups::Settings;
-use super::settings::{PathPrefix, RouteSettings};
+use super::settings::RouteSettings;
 
 /// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit it, because setting `ttl` on a route
 /// makes the cache share responses among all users, even responses fetched with one user's cookie or API key.
@@ -10,40 +12,46 @@ pub(crate) const ROUTE_TTL_HINT: &str = "for responses of an origin, set ttl in 
 /// Returns `(setting name, warning)` for each such setting.
 pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
     let private_paths = &settings.live.access.private_paths;
+    let is_private =
+        |path: &str| private_paths.iter().any(|prefix| path.starts_with(prefix.as_str()));
     let slips = private_paths.iter().filter_map(|prefix| {
-        let path = intended_route(prefix.as_str(), private_paths, &settings.live.routing.routes)?;
         let prefix = prefix.as_str();
-        Some(("private", format!("private has {prefix:?}, which is no route, and leaves {path:?} open; add that path if you mean it")))
+        let intended = intended_prefix(prefix, &settings.live.routing.routes).filter(|path| !is_private(path))?;
+        Some(("private", format!("private has {prefix:?}, which is in no mirror, and leaves {intended:?} open; add that path if you mean it")))
     });
     own_object_warnings(settings).into_iter().chain(slips).collect()
 }
 
-/// Returns the path of an open route that the private `prefix` misspells, or whose kind of mirror it names. Any other prefix outside the
-/// routes is for the node's own objects.
-fn intended_route<'a>(
-    prefix: &str,
-    private_paths: &[PathPrefix],
-    routes: &'a [RouteSettings],
-) -> Option<&'a str> {
-    let first_segment = |path: &str| path.split('/').nth(1).unwrap_or_default().to_owned();
-    let typed = first_segment(prefix);
-    let routes = || routes.iter().filter(|route| !first_segment(&route.path).is_empty());
-    if routes().any(|route| route.path.starts_with(prefix) || first_segment(&route.path) == typed) {
+/// Corrects a decoded `prefix` that misspells a mirror's path, or has the mirror's kind in its place. Only near misses count, because a
+/// prefix outside the routes is valid for the node's own objects and for a route that takes all paths.
+fn intended_prefix(prefix: &str, routes: &[RouteSettings]) -> Option<String> {
+    let routes = routes
+        .iter()
+        .filter(|route| route.path.len() > 1)
+        .map(|route| (percent_decode_str(&route.path).decode_utf8_lossy(), route));
+    let overlaps = |path: &str, prefix: &str| path.starts_with(prefix) || prefix.starts_with(path);
+    let is_routed = routes.clone().any(|(path, route)| {
+        let ignores_case = route.mirror.as_ref().is_some_and(|mirror| mirror.preset.ignores_case());
+        overlaps(&path, prefix)
+            || ignores_case && overlaps(&path.to_ascii_lowercase(), &prefix.to_ascii_lowercase())
+    });
+    if is_routed {
         return None;
     }
-    let is_similar = |name: &str| {
-        strsim::osa_distance(&typed.to_lowercase(), &name.to_lowercase()) <= name.len().div_ceil(5)
-    };
-    routes()
-        .filter(|route| !private_paths.iter().any(|other| route.path.starts_with(other.as_str())))
-        .find(|route| {
-            is_similar(&first_segment(&route.path))
-                || route
-                    .mirror
-                    .as_ref()
-                    .is_some_and(|mirror| is_similar(mirror.preset.about().name))
-        })
-        .map(|route| route.path.as_str())
+    routes.filter(|(_, route)| route.allow_clients.is_none()).find_map(|(path, route)| {
+        let kind = route.mirror.as_ref()?.preset.about().name;
+        let rest = strip_similar(prefix, &path).or_else(|| strip_similar(prefix, kind))?;
+        Some(format!("{path}{rest}"))
+    })
+}
+
+/// Returns the rest of `prefix` if its first segments resemble those of `path`. A segment may have one typo in four letters.
+fn strip_similar<'a>(prefix: &'a str, path: &str) -> Option<&'a str> {
+    path.trim_matches('/').split('/').try_fold(prefix.trim_start_matches('/'), |rest, segment| {
+        let (typed, rest) = rest.split_once('/').unwrap_or((rest, ""));
+        let typos = strsim::osa_distance(&typed.to_lowercase(), &segment.to_lowercase());
+        (typos <= segment.len() / 4).then_some(rest)
+    })
 }
 
 /// Warns about the settings for uploaded objects if all requests go to origins.

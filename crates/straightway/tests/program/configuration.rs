@@ -99,16 +99,18 @@ fn serve_refuses_a_file_with_the_same_messages() {
 fn a_mistyped_private_path_is_named_with_the_route_that_it_leaves_open() {
     for (private, open_path) in [
         ("'/hugingface/'", Some("/huggingface/")),
-        ("'/HuggingFace/acme/'", Some("/huggingface/")),
-        ("'/docker/'", Some("/v2/")),
+        ("'/hugginface/acme/'", Some("/huggingface/acme/")),
+        ("'/docker/acme/'", Some("/v2/acme/")),
+        ("'/Our%20Mirrors/pypi'", Some("/our mirrors/pypi/")),
+        ("'/our%20mirrors/ppyi/'", Some("/our mirrors/pypi/")),
         ("'/hugingface/', '/huggingface/'", None),
-        ("'/huggingface/acme/'", None),
-        ("'/hug'", None),
-        ("'/builds/'", None),
+        ("'/HuggingFace/acme/', '/our%20mirrors/pypi/', '/hug'", None),
+        ("'/builds/', '/v8/', '/rpm/'", None),
         ("'/'", None),
     ] {
         let text = format!(
-            "token_file = 't'\nprivate = [{private}]\nmirror = ['huggingface=http://a', 'docker=http://b']"
+            "token_file = 't'\nprivate = [{private}]\nmirror = ['huggingface=http://a', 'docker=http://b', 'npm=http://c']\n\
+             [[route]]\nmirror = 'pypi'\npath = '/our%20mirrors/pypi/'\norigin = 'http://d'"
         );
         let dir = folder_with(text.as_bytes());
         std::fs::write(dir.path().join("t"), "secret").expect("written");
