@@ -198,16 +198,22 @@ impl TargetLister<'_> {
         document: &FetchedDocument,
         link: &str,
     ) -> Result<String, WarmError> {
-        let path = self.requests.resolve_link(&document.path, link);
-        path.filter(|path| path.starts_with(self.mirror_path)).ok_or_else(|| {
-            let url = link.split('#').next().and_then(|link| link.parse::<Uri>().ok());
-            let server = url.as_ref().and_then(|url| url.scheme_str().zip(url.authority()));
-            // The part before `@` is a login.
-            let server = server.map_or("their host".to_owned(), |(scheme, authority)| {
-                format!("{scheme}://{}", authority.as_str().rsplit('@').next().unwrap_or_default())
-            });
-            let reason = format!("links to files that the mirror does not serve; add {server} to allow_hosts in its route");
-            WarmError::unusable(&document.path, reason)
-        })
+        let server = match self.requests.resolve_link(&document.path, link) {
+            Some(path) if path.starts_with(self.mirror_path) => return Ok(path),
+            Some(_) => None,
+            None => server_of(link),
+        };
+        let server = server.as_deref().unwrap_or("their host");
+        let reason = format!(
+            "links to files that the mirror does not serve; add {server} to allow_hosts in its route"
+        );
+        Err(WarmError::unusable(&document.path, reason))
     }
+}
+
+/// Returns the server of an HTTP `link` as `allow_hosts` takes it, so without a login.
+fn server_of(link: &str) -> Option<String> {
+    let url = link.parse::<Uri>().ok()?;
+    let scheme = url.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+    Some(format!("{scheme}://{}", url.authority()?.as_str().rsplit('@').next()?))
 }

@@ -144,7 +144,7 @@ fn select_release(
     let version = files.first().map(|entry| entry.version.clone()).ok_or_else(|| {
         let suggestion = newest_version.as_ref().map(|newest_version| {
             format!(
-                "; the newest one is {newest_version}, and a new one may take minutes to appear"
+                "; the newest one is {newest_version}, and a new release may take minutes to appear"
             )
         });
         format!("is no release in the index{}", suggestion.unwrap_or_default())

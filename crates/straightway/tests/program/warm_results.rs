@@ -316,4 +316,5 @@ fn a_link_that_leaves_the_mirror_is_named_by_its_server_without_its_login() {
     let site = crate::origins::site::Site::connected(&format!("mirror = 'pypi={}'", index.url()));
     let error = String::from_utf8(site.try_run(&["warm", "pypi:demo"]).stderr).unwrap();
     assert!(error.contains("add http://files.example to allow_hosts"), "{error}");
+    assert!(!error.contains("secret"), "{error}");
 }
