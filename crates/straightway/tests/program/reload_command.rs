@@ -2,6 +2,7 @@
 use serde_json::{Value, json};
 
 use crate::behind_routes::run;
+use crate::origins::Origin;
 use crate::origins::site::Site;
 use crate::process::Node;
 
@@ -29,7 +30,8 @@ fn reload_names_changes_and_faults() {
 
 #[test]
 fn reload_warns_of_a_mistyped_private_path() {
-    let site = Site::offline("mirror = 'huggingface'");
+    let hub = Origin::start();
+    let site = Site::connected(&format!("mirror = 'huggingface={}'", hub.url()));
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, "secret").unwrap();
     let token = token.path().display();
