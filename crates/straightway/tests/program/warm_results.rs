@@ -309,12 +309,40 @@ fn the_node_warms_by_itself_for_the_holder_of_its_token() {
     assert_eq!(site.crash().read("a/m", "w"), Some(MIB));
 }
 
+/// The error of `warm` at a mirror of `kind`, whose service answers every request with `page`.
+fn warm_error(kind: &str, page: String, words: &[&str]) -> String {
+    let media_type = if kind == "npm" { "application/json" } else { "text/html" };
+    let header = format!("content-type: {media_type}");
+    let index = Origin::unrecorded(move |_| Reply::ok(page.clone()).with(&header));
+    let site = crate::origins::site::Site::connected(&format!("mirror = '{kind}={}'", index.url()));
+    String::from_utf8(site.try_run(&[&["warm"], words].concat()).stderr).unwrap()
+}
+
+fn page_with_link_to(server: &str) -> String {
+    format!("<a href=\"{server}/demo-1.0.tar.gz#md5=0\">demo</a>")
+}
+
 #[test]
 fn a_link_that_leaves_the_mirror_is_named_by_its_server_without_its_login() {
-    let link = "<a href=\"http://user:secret@files.example/demo-1.0.tar.gz#md5=0\">demo</a>";
-    let index = Origin::unrecorded(move |_| Reply::ok(link).with("content-type: text/html"));
-    let site = crate::origins::site::Site::connected(&format!("mirror = 'pypi={}'", index.url()));
-    let error = String::from_utf8(site.try_run(&["warm", "pypi:demo"]).stderr).unwrap();
+    let page = page_with_link_to("http://user:secret@files.example");
+    let error = warm_error("pypi", page, &["pypi:demo"]);
     assert!(error.contains("add http://files.example to allow_hosts"), "{error}");
     assert!(!error.contains("secret"), "{error}");
+    let error = warm_error("pypi", page_with_link_to("s3://bucket"), &["pypi:demo"]);
+    assert!(error.contains("add their host to allow_hosts"), "{error}");
+}
+
+#[test]
+fn a_missing_release_may_be_too_new() {
+    let dir = tempfile::tempdir().unwrap();
+    let lock = dir.path().join("requirements.txt");
+    fs::write(&lock, "demo==2.0\n").unwrap();
+    let package = json!({ "name": "demo", "dist-tags": {}, "versions": {} });
+    for error in [
+        warm_error("pypi", page_with_link_to("."), &["pypi:demo==2.0"]),
+        warm_error("pypi", page_with_link_to("."), &["--file", lock.to_str().unwrap()]),
+        warm_error("npm", package.to_string(), &["npm:demo@2.0.0"]),
+    ] {
+        assert!(error.contains("new release may take minutes to appear"), "{error}");
+    }
 }
