@@ -119,9 +119,11 @@ impl KindRules for PypiRules {
             let mut file_by_index = BTreeMap::<&str, RecordedFile>::new();
             file.folder = folder_of(path);
             for record in earlier_records {
+                // A digest stands in only for an unknown folder, because the wheels of two platforms may have the same bytes.
                 let is_same_file = |previous: &&RecordedFile| {
-                    (&previous.name, &previous.folder) == (&file.name, &file.folder)
-                        || previous.folder.is_none() && previous.digest == file.digest
+                    previous.name == file.name
+                        && (previous.folder == file.folder
+                            || previous.folder.is_none() && previous.digest == file.digest)
                 };
                 if let Some(previous) = record.files.iter().find(is_same_file) {
                     file_by_index.insert(

@@ -64,3 +64,31 @@ fn one_bad_file_publishes_nothing() {
     let printed = site.run(&["import", &sound, "--keep", "30d", "--route", "pypi"]).unwrap();
     assert!(printed.contains("kept until"), "{printed}");
 }
+
+#[test]
+fn one_wheel_under_several_names_is_restored_under_each() {
+    let site = Site::start("");
+    let (_, bytes) = wheel("acme-tools", "1.0", "py3-none-any", b"one");
+    let names = ["manylinux_2_17_x86_64", "musllinux_1_1_x86_64", "any"].map(|platform| {
+        save(&site, (format!("acme_tools-1.0-py3-none-{platform}.whl"), bytes.clone()))
+    });
+    let [first, selected, kept, update] = ["first", "selected", "kept", "update"]
+        .map(|name| site.folder.path().join(name).to_str().unwrap().to_owned());
+    site.run(&["import", &names[0]]).unwrap();
+    site.run(&["export", "--kept", "-o", &first]).unwrap();
+    site.run(&["import", &names[1], &names[2]]).unwrap();
+    site.run(&["export", "pypi:acme-tools@1.0", "-o", &selected]).unwrap();
+    site.run(&["export", "--kept", "-o", &kept]).unwrap();
+    site.run(&["export", "--kept", "--since", &first, "-o", &update]).unwrap();
+    for bundles in [vec![&selected], vec![&kept], vec![&first, &update]] {
+        let other_site = Site::start("");
+        for bundle in &bundles {
+            other_site.run(&["import", bundle]).unwrap();
+        }
+        let page = other_site.get("/pypi/simple/acme-tools/");
+        for name in &names {
+            assert!(page.text().contains(name), "{bundles:?}: {}", page.text());
+            assert_eq!(other_site.get(&format!("/pypi/packages/{name}")).body, bytes);
+        }
+    }
+}
