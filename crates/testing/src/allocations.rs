@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 thread_local! {
     /// Allocations of this thread, and their bytes.
     static ALLOCATED: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+    /// The bytes that this thread has allocated and not freed since [`peak_bytes`] began, and their maximum.
+    static HELD: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
     /// Whether [`Watch`] counts this thread; `None` until its name was looked up.
     static IS_WATCHED: Cell<Option<bool>> = const { Cell::new(None) };
 }
@@ -59,6 +61,8 @@ impl CountingAllocator {
     fn count(&self, bytes: usize) {
         let bytes = bytes as u64;
         ALLOCATED.set((ALLOCATED.get().0 + 1, ALLOCATED.get().1 + bytes));
+        let (held, peak) = HELD.get();
+        HELD.set((held + bytes, peak.max(held + bytes)));
         if self.watching.load(Ordering::Relaxed) && self.is_watched() {
             self.allocations.fetch_add(1, Ordering::Relaxed);
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -96,6 +100,8 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        let (held, peak) = HELD.get();
+        HELD.set((held.saturating_sub(layout.size() as u64), peak));
         // SAFETY: `pointer` came from `System` with this layout, as the caller promises.
         unsafe { System.dealloc(pointer, layout) }
     }
@@ -137,6 +143,13 @@ pub fn allocations_and_bytes(act: impl FnOnce()) -> (u64, u64) {
     (end.0 - start.0, end.1 - start.1)
 }
 
+/// The most memory that `act` holds at a time on this thread. A buffer that grows counts twice while it moves.
+pub fn peak_bytes(act: impl FnOnce()) -> u64 {
+    HELD.set((0, 0));
+    allocations(act);
+    HELD.get().1
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,6 +163,12 @@ mod tests {
         let mut grows = Vec::<u8>::with_capacity(10);
         assert_eq!(allocations_and_bytes(|| grows.reserve_exact(20)), (1, 20), "moving counts");
         assert_eq!(allocations(|| grows.push(1)), 0);
+    }
+
+    #[test]
+    fn freed_memory_does_not_add_to_the_peak() {
+        let allocate = |len| drop(black_box(vec![1_u8; len]));
+        assert_eq!(peak_bytes(|| [100, 300, 200].into_iter().for_each(allocate)), 300);
     }
 
     #[test]

@@ -30,7 +30,7 @@ mod rounds;
 mod undo;
 mod waiting;
 
-pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes};
+pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes, peak_bytes};
 pub use bodies::DescribedBody;
 pub use crash::{crash_image, restore_image};
 #[cfg(unix)]
