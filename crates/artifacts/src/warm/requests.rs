@@ -402,10 +402,12 @@ async fn error_from_reply(
     let status = reply.status();
     let retry_after = retry_after(status, reply.headers(), now());
     let login_advice = login_advice(reply.headers(), has_login, node.has_node_token());
-    // The node gives a 429 without a message the text for an outage.
-    let hub_message = header_str(reply.headers(), "x-error-message")
-        .filter(|_| status != StatusCode::TOO_MANY_REQUESTS)
-        .map(str::to_owned);
+    // The node gives a 429 without a message the text for an outage, but no code.
+    let is_from_hub =
+        status != StatusCode::TOO_MANY_REQUESTS || reply.headers().contains_key("x-error-code");
+    let hub_message =
+        if is_from_hub { header_str(reply.headers(), "x-error-message") } else { None };
+    let hub_message = hub_message.map(str::to_owned);
     let body_message = node
         .detail_of(status, &String::from_utf8_lossy(&read_body(reply, MAX_MESSAGE_BYTES).await));
     let advice = match status {

@@ -17,6 +17,7 @@ use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, IMPORTED_HEADER, LENGTH_HEADER, VERIFIED_HEADER,
     WITNESS_HEADER, name_grants_access,
 };
+use crate::upstream::quota::restore_refusal;
 
 /// The response headers that are taken from the shared body's cache entry. The other headers come from the per-URL entry that points to the
 /// body.
@@ -101,6 +102,10 @@ pub(super) fn finish(
     mut response: ProxyResponse,
 ) -> ProxyResponse {
     restore_status(&mut response.head);
+    // `warm` and repairs know a used-up quota by its 429.
+    if !request.is_warming() {
+        restore_refusal(&mut response.head);
+    }
     let headers = response.head.headers_mut();
     let node_url = request.node_url();
     for name in [

@@ -18,7 +18,7 @@ use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::route::{OriginAddress, Route, Routes};
 use crate::store::responses::now;
 use crate::upstream::counters::OriginStats;
-use crate::upstream::quota::Quota;
+use crate::upstream::quota::{Quota, count_as_quota, is_over_allowance};
 use crate::upstream::{
     FollowedResponse, FromBackup, FromTokenService, LoginRefused, OriginBody, OriginError,
     RequestedUrl, fields,
@@ -200,13 +200,18 @@ impl Account<'_> {
             return Ok(response);
         }
         let mut response = exchange.await?;
+        count_as_quota(self.route.preset(), &mut response);
         self.read(&mut response);
         Ok(response)
     }
 
-    /// Reads the last response too, if the service has redirected to itself. Other servers do not count for this account.
+    /// Reads the last response too, if the service has redirected to itself. Other servers count for this account only if
+    /// they enforce its allowance.
     pub(crate) fn read_redirected(&self, followed: &mut FollowedResponse) {
-        if !followed.redirects.is_empty() && !followed.is_cross_server {
+        count_as_quota(self.route.preset(), &mut followed.response);
+        let is_for_account =
+            !followed.is_cross_server || is_over_allowance(followed.response.headers());
+        if !followed.redirects.is_empty() && is_for_account {
             self.read(&mut followed.response);
         }
     }
@@ -215,7 +220,10 @@ impl Account<'_> {
     pub(super) fn read(&self, response: &mut Response<OriginBody>) {
         let status = response.status();
         let quota = self.route.preset().and_then(|_| Quota::of(status, response.headers(), now()));
-        if let Some(quota) = quota.filter(|_| status == StatusCode::TOO_MANY_REQUESTS) {
+        if let Some(quota) = quota
+            && status == StatusCode::TOO_MANY_REQUESTS
+            && !is_over_allowance(response.headers())
+        {
             response.headers_mut().entry(RETRY_AFTER).or_insert(quota.reset.as_secs().into());
         }
         if response.extensions().get::<FromBackup>().is_some() {

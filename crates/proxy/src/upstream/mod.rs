@@ -227,6 +227,7 @@ impl OriginClient {
                         let status = response.status();
                         fields::apply_response_headers(status, response.headers_mut(), changes);
                         let response = response.map(|body| OriginBody::new(body, counter));
+                        let status = quota::counted_status(route.preset(), status);
                         if StatusClass::from_status(status) == StatusClass::Outage
                             && origins.len() > 1
                         {

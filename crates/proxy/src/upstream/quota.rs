@@ -2,10 +2,15 @@
 use std::time::Duration;
 
 use http::header::RETRY_AFTER;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use straightway_caching::structured::{members, split};
 use straightway_caching::{Timestamp, date};
+use straightway_mirrors::Preset;
 
+/// Marks a 429 that stands for a hub's 402. Like all headers that have `ratelimit` in their name, it passes through other nodes.
+const ALLOWANCE_HEADER: HeaderName = HeaderName::from_static("straightway-ratelimit-allowance");
+/// How long a used-up allowance holds back background work, if the hub names no time.
+const ALLOWANCE_RESET_SECS: u64 = 3600;
 /// Maximum time until a quota is assumed to be renewed.
 const MAX_RESET_SECS: u64 = 24 * 3600;
 /// A larger `RateLimit-Reset` is a Unix time, as GitHub and GitLab send it.
@@ -27,6 +32,11 @@ pub(crate) struct Quota {
 impl Quota {
     /// Reads the tightest quota of a response. Returns `None` if the headers name no time.
     pub(crate) fn of(status: StatusCode, headers: &HeaderMap, now: Timestamp) -> Option<Self> {
+        // The other headers describe a window of minutes, whose end does not renew the allowance.
+        if is_over_allowance(headers) {
+            let reset_secs = retry_after_secs(headers, now).unwrap_or(ALLOWANCE_RESET_SECS);
+            return Some(Self::new(0, None, reset_secs));
+        }
         let quotas = items(headers, "ratelimit").filter_map(|item| Self::of_item(item, headers));
         let separate = ["ratelimit", "x-ratelimit"]
             .map(|prefix| Self::of_separate_headers(prefix, headers, now));
@@ -68,6 +78,38 @@ impl Quota {
     }
 }
 
+/// The status that `status` counts as at a mirror of `preset`. A hub answers 402 once an account has used up its downloads.
+pub(crate) fn counted_status(preset: Option<&dyn Preset>, status: StatusCode) -> StatusCode {
+    if status == StatusCode::PAYMENT_REQUIRED && preset.is_some_and(Preset::is_hub) {
+        StatusCode::TOO_MANY_REQUESTS
+    } else {
+        status
+    }
+}
+
+/// Turns a hub's 402 into a marked 429, which the cache and members of any release treat as a used-up quota.
+pub(crate) fn count_as_quota<B>(preset: Option<&dyn Preset>, response: &mut Response<B>) {
+    let status = counted_status(preset, response.status());
+    if status != response.status() {
+        *response.status_mut() = status;
+        response.headers_mut().insert(ALLOWANCE_HEADER, HeaderValue::from_static("?1"));
+    }
+}
+
+/// Whether [`count_as_quota`] has marked the response.
+pub(crate) fn is_over_allowance(headers: &HeaderMap) -> bool {
+    headers.contains_key(ALLOWANCE_HEADER)
+}
+
+/// Undoes [`count_as_quota`], so that a client sees the hub's own refusal.
+pub(crate) fn restore_refusal(head: &mut Response<()>) {
+    if head.status() == StatusCode::TOO_MANY_REQUESTS
+        && head.headers_mut().remove(ALLOWANCE_HEADER).is_some()
+    {
+        *head.status_mut() = StatusCode::PAYMENT_REQUIRED;
+    }
+}
+
 /// Reads `Retry-After`, which is a number of seconds or a date.
 pub fn retry_after_secs(headers: &HeaderMap, now: Timestamp) -> Option<u64> {
     let value = headers.get(RETRY_AFTER)?.as_bytes();
@@ -92,7 +134,6 @@ fn number_after(prefix: &str, item: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
     use straightway_testing::{Random, rounds};
 
     use super::*;

@@ -131,6 +131,38 @@ fn a_signal_ends_the_wait_and_the_operator_sees_the_quota() {
 }
 
 #[test]
+fn a_hubs_402_is_a_used_up_quota_of_one_login() {
+    let (hub, setup) = hub_without_lifetimes();
+    assert_ran(warm(&setup, &[MODEL, "--keep", "forever"], ""), 0, "12 files");
+    hub.otherwise(|asked| match asked.field("authorization") {
+        Some(_) => file(asked.target.rsplit('/').next().unwrap()),
+        None => Reply::status(402)
+            .with("x-error-code: EgressLimitReached")
+            .with("x-error-message: over the allowance")
+            .with("ratelimit: \"resolvers\";r=4999;t=300"),
+    });
+    let get = |name: &str, fields: &[(&str, &str)]| {
+        let path = format!("/huggingface/a/m/resolve/main/{name}");
+        setup.node.client().request("GET", &path, fields, None).unwrap()
+    };
+    assert_eq!(get("10", &[]).text(), "10");
+    assert_eq!(problems(&setup), ["quota"]);
+    let refusal = setup.node.client().get("/huggingface/a/other/resolve/main/10").unwrap();
+    assert_eq!((refusal.status, refusal.header("x-error-code")), (402, Some("EgressLimitReached")));
+    assert_eq!(refusal.header("straightway-ratelimit-allowance"), None);
+    assert_eq!(get("new", &[("authorization", "Bearer hf_other")]).text(), "new");
+    assert_ran(
+        warm(&setup, &["huggingface:a/other"], ""),
+        1,
+        "over the allowance; the service's quota",
+    );
+
+    setup.reload(&format!("[[route]]\nmirror = 'npm'\norigin = '{}'", hub.url()));
+    let package = || setup.node.client().get("/npm/a").unwrap();
+    assert_eq!((package().status, package().header("retry-after")), (402, None));
+}
+
+#[test]
 fn a_quota_that_never_returns_ends_the_run() {
     let (_hub, setup, window) = hub(0, 1);
     assert_ran(warm(&setup, &[MODEL, "--max-wait", "1s", "--jobs=1"], ""), 1, "--max-wait");
