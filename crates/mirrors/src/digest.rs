@@ -19,19 +19,29 @@ pub enum Algorithm {
     UploadedSha1,
     /// A Git object ID: the SHA-1 of `blob LENGTH\0` followed by the content.
     GitSha1,
+    /// As [`Self::GitSha1`], in a repository with Git's object format SHA-256.
+    GitSha256,
     /// BLAKE2b with 256 bits.
     Blake2b256,
 }
 
 /// Each algorithm with its name and its digest length in bytes.
-const ALGORITHMS: [(Algorithm, &str, usize); 6] = [
+const ALGORITHMS: [(Algorithm, &str, usize); 7] = [
     (Algorithm::Sha256, "sha256", 32),
     (Algorithm::Sha512, "sha512", 64),
     (Algorithm::Sha1, "sha1", 20),
     (Algorithm::UploadedSha1, "uploaded-sha1", 20),
     (Algorithm::GitSha1, "git-sha1", 20),
+    (Algorithm::GitSha256, "git-sha256", 32),
     (Algorithm::Blake2b256, "blake2b-256", 32),
 ];
+
+impl Algorithm {
+    /// Whether this is the ID of a file that Git itself stores.
+    pub fn is_git(self) -> bool {
+        matches!(self, Self::GitSha1 | Self::GitSha256)
+    }
+}
 
 /// A hash value and its algorithm, formatted as `ALGORITHM:HEX`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -46,11 +56,24 @@ impl Digest {
         Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?)
     }
 
+    /// Parses a Git object ID, whose length tells the algorithm.
+    pub fn from_git_id(hex: &str) -> Option<Self> {
+        Self::from_hex(Algorithm::GitSha1, hex)
+            .or_else(|| Self::from_hex(Algorithm::GitSha256, hex))
+    }
+
     /// Returns an all-zero placeholder digest, for creating a [`Hasher`] when the expected digest is unknown.
     pub fn zero(algorithm: Algorithm) -> Self {
         let len =
             ALGORITHMS.iter().find(|(known, ..)| *known == algorithm).map_or(0, |(.., len)| *len);
         Self { algorithm, bytes: vec![0; len].into() }
+    }
+
+    /// Computes the digest of `bytes` with the same algorithm.
+    pub fn compute(&self, bytes: &[u8]) -> Option<Self> {
+        let mut hasher = self.hasher(Some(bytes.len() as u64))?;
+        hasher.update(bytes);
+        Some(hasher.actual())
     }
 
     pub(crate) fn from_base64(algorithm: Algorithm, text: &str) -> Option<Self> {
@@ -82,7 +105,7 @@ impl Digest {
     }
 
     /// Creates a hasher that verifies a body of `len` bytes against this digest. Returns `None` if `len` is unknown and the algorithm is
-    /// [`Algorithm::GitSha1`], which hashes the length first.
+    /// one of Git, which hashes the length first.
     pub fn hasher(&self, len: Option<u64>) -> Option<Hasher> {
         let state = match self.algorithm {
             Algorithm::Sha256 => HasherState::Sha2(Sha2(Context::new(&SHA256))),
@@ -90,6 +113,11 @@ impl Digest {
             Algorithm::Sha1 | Algorithm::UploadedSha1 => HasherState::Sha1(sha1::Sha1::new()),
             Algorithm::GitSha1 => {
                 HasherState::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
+            }
+            Algorithm::GitSha256 => {
+                let mut state = Context::new(&SHA256);
+                state.update(format!("blob {}\0", len?).as_bytes());
+                HasherState::Sha2(Sha2(state))
             }
             Algorithm::Blake2b256 => {
                 HasherState::Blake2b256(blake2b_simd::Params::new().hash_length(32).to_state())

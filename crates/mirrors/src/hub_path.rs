@@ -1,4 +1,5 @@
 //! Parses Hugging Face URL paths. Shared by the mirror's preset and its Xet and Git LFS support.
+use crate::digest::is_hex;
 
 /// The response header that reports which commit a file belongs to.
 pub(crate) const COMMIT_HEADER: &str = "x-repo-commit";
@@ -6,6 +7,11 @@ pub(crate) const COMMIT_HEADER: &str = "x-repo-commit";
 pub(crate) const COMMIT_QUERY: &str = "?commit=";
 /// The path prefixes of all repository kinds except models, which have no prefix.
 const KIND_PREFIXES: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
+
+/// Whether `revision` is a whole commit ID, of a repository with SHA-1 or with SHA-256.
+pub fn is_commit(revision: &str) -> bool {
+    is_hex(revision, 40) || is_hex(revision, 64)
+}
 
 /// Whether `text` is a valid owner or repository name. Percent-encoding is rejected, because it could disguise an API endpoint.
 pub(crate) fn is_valid_name(text: &str) -> bool {

@@ -48,6 +48,7 @@ pub use hub::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, raw_pointer, raw_to_resolve_path,
 };
+pub use hub_path::is_commit;
 pub use index_table::{IndexFormat, IndexReader, IndexTable};
 pub use install_plan::{Guess, InstallItem, InstallPlan};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};

@@ -2,14 +2,14 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
-use straightway_mirrors::{ArtifactName, NameError};
+use straightway_mirrors::{ArtifactName, NameError, is_commit};
 
 use crate::error::KeepError;
 use crate::inventory::{AliasSearch, Artifact, MissingMember};
 use crate::service::Artifacts;
 
 /// The allowed number of hex digits in an abbreviated commit or digest. The minimum follows git.
-const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..40;
+const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..64;
 
 /// The artifacts that a name selects, and the members that have not answered.
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
@@ -88,6 +88,7 @@ impl Artifacts {
             let version = name.version.as_deref().unwrap_or_default();
             let hex = digits_of(version);
             let is_abbreviated = ABBREVIATION_DIGITS.contains(&hex.len())
+                && !is_commit(hex)
                 && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
             if !is_abbreviated || !name.kind.has_blobs() {
                 return Ok(name.clone());

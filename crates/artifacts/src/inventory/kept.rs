@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(super) use straightway_mirrors::is_commit;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ArtifactName, Preset, RequestedArtifact};
 use straightway_proxy::RepositoryRecords;
@@ -157,8 +158,4 @@ pub(super) fn pointer_in<'a>(
             preset.has_blobs() && !version.contains(':') && subject_of_tag(version).is_none()
         })
     }
-}
-
-pub(super) fn is_commit(revision: &str) -> bool {
-    revision.len() == 40 && revision.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

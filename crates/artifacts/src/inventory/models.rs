@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
+use straightway_mirrors::{HubRepository, HubRequest, ListedFile, is_commit};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
@@ -11,7 +11,6 @@ use straightway_proxy::route::spelling;
 use super::artifact::{Artifact, ArtifactFile, MissingReason};
 use super::batch::ProbeBatch;
 use super::files::{FileContent, UnmeasuredFile, measure};
-use super::kept::is_commit;
 use super::repository::StoredRepository;
 use super::tags::{self, ObservedTagTargets};
 

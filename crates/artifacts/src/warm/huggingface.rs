@@ -2,7 +2,7 @@
 use http::Method;
 use serde::Deserialize;
 use straightway_mirrors::record::encoded_path;
-use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest};
+use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest, is_commit};
 
 use super::carry_over;
 use super::error::WarmError;
@@ -90,7 +90,7 @@ async fn resolve_commit(
     let info =
         lister.fetch_document(lister.build_get(format!("{api_path}/revision/{revision}"))).await?;
     let commit = info.json::<Info>()?.sha;
-    if commit.len() != 40 || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    if !is_commit(&commit) {
         return Err(WarmError::unusable(&info.path, "names no commit"));
     }
     let commit_path = (commit != revision).then(|| format!("{api_path}/revision/{commit}"));

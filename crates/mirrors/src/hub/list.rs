@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::raw::lfs_pointer;
 use super::request::{ENTRY_NOT_FOUND, ERROR_CODE_HEADER, HubQuery, HubRequest};
+use super::tag::has_linked_size;
 use crate::digest::{Algorithm, Digest};
 use crate::entry::{JsonFields, ServiceEntry};
 use crate::preset::percent_decode;
@@ -108,7 +109,9 @@ impl ListedFile {
                 .extend([(ETAG, etag.clone()), (HeaderName::from_static("x-linked-etag"), etag)]);
         }
         headers.insert(CONTENT_LENGTH, self.len.into());
-        headers.insert("x-linked-size", self.len.into());
+        if self.digest.as_ref().is_none_or(has_linked_size) {
+            headers.insert("x-linked-size", self.len.into());
+        }
         headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         response
     }
@@ -264,8 +267,8 @@ impl ListEntry {
         Self { kind: "directory".into(), oid: "0".repeat(40), path: path.into(), ..Self::default() }
     }
 
-    /// Creates a file entry, deriving the Git object ID and LFS fields from `digest`.
-    pub(crate) fn file(path: &str, size: u64, digest: &Digest) -> Self {
+    /// Creates the entry of a file in `commit`, deriving the Git object ID and LFS fields from `digest`.
+    pub(crate) fn file(commit: &str, path: &str, size: u64, digest: &Digest) -> Self {
         let oid = digest.hex();
         let mut entry = Self {
             kind: "file".into(),
@@ -275,7 +278,7 @@ impl ListEntry {
             ..Self::default()
         };
         if digest.algorithm() == Algorithm::Sha256 {
-            let (pointer, pointer_oid) = lfs_pointer(&oid, size);
+            let (pointer, pointer_oid) = lfs_pointer(&oid, size, commit);
             entry.oid = pointer_oid;
             entry.lfs = Some(LfsMetadata {
                 oid,
@@ -346,7 +349,7 @@ impl ListEntry {
     fn digest(&self) -> Option<Digest> {
         match &self.lfs {
             Some(lfs) => Digest::from_hex(Algorithm::Sha256, &lfs.oid),
-            None => Digest::from_hex(Algorithm::GitSha1, &self.oid),
+            None => Digest::from_git_id(&self.oid),
         }
     }
 

@@ -1,9 +1,10 @@
 //! The hub's `raw/` endpoint, which serves files as Git stores them: the content of a small file, or the LFS pointer of a large file.
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, Response};
-use sha1::{Digest as _, Sha1};
 
-use crate::digest::is_hex;
+use super::request::HubRequest;
+use super::tag::stated_digest;
+use crate::digest::{Algorithm, Digest};
 use crate::hub_path::{COMMIT_HEADER, is_repository, revision_of_file, split_kind};
 use crate::preset::header;
 
@@ -34,10 +35,10 @@ pub fn raw_to_resolve_path(path: &str) -> Option<String> {
 
 /// Builds the Git LFS pointer response for a `raw/` request from the file's response headers. Returns `None` if the file is not in LFS.
 pub fn raw_pointer(headers: &HeaderMap) -> Option<Response<String>> {
-    let etag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
-    let sha256 = Some(etag.trim_matches('"')).filter(|digits| is_hex(digits, 64))?;
+    let sha256 = stated_digest(headers).filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
     let size = header(headers, "x-linked-size").or_else(|| header(headers, "content-length"))?;
-    let (pointer, pointer_oid) = lfs_pointer(sha256, size.parse().ok()?);
+    let commit = HubRequest::commit_of(headers).unwrap_or_default();
+    let (pointer, pointer_oid) = lfs_pointer(&sha256.hex(), size.parse().ok()?, commit);
     let mut response = Response::builder()
         .header(CONTENT_TYPE, "text/plain; charset=utf-8")
         .header(CACHE_CONTROL, "no-store")
@@ -48,12 +49,13 @@ pub fn raw_pointer(headers: &HeaderMap) -> Option<Response<String>> {
     response.body(pointer).ok()
 }
 
-/// Returns the Git LFS pointer text for a file, and the pointer's Git object ID.
-pub(super) fn lfs_pointer(sha256: &str, size: u64) -> (String, String) {
+/// Returns the Git LFS pointer text for a file, and the pointer's Git object ID in the repository of `commit`.
+pub(super) fn lfs_pointer(sha256: &str, size: u64, commit: &str) -> (String, String) {
     let pointer =
         format!("version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {size}\n");
-    let pointer_oid = Sha1::digest(format!("blob {}\0{pointer}", pointer.len()));
-    (pointer, data_encoding::HEXLOWER.encode(&pointer_oid))
+    let like_commit = Digest::from_git_id(commit).unwrap_or(Digest::zero(Algorithm::GitSha1));
+    let pointer_oid = like_commit.compute(pointer.as_bytes()).map(|oid| oid.hex());
+    (pointer, pointer_oid.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use http::header::LINK;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
-use crate::digest::is_hex;
-use crate::hub_path::{COMMIT_HEADER, is_repository};
+use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
 use crate::preset::{Preset, UpstreamLocation, header, no_store_response, percent_decode};
 
 pub(super) const ERROR_CODE_HEADER: &str = "x-error-code";
@@ -137,12 +136,12 @@ impl HubRequest {
 
     /// Returns the requested revision if it is a full commit hash, and `None` for a branch or tag.
     pub fn commit(&self) -> Option<&str> {
-        Some(&*self.revision).filter(|revision| is_hex(revision, 40))
+        Some(&*self.revision).filter(|revision| is_commit(revision))
     }
 
     /// Reads the commit hash from a file's `x-repo-commit` response header.
     pub fn commit_of(headers: &HeaderMap) -> Option<&str> {
-        header(headers, COMMIT_HEADER).filter(|commit| is_hex(commit, 40))
+        header(headers, COMMIT_HEADER).filter(|commit| is_commit(commit))
     }
 
     /// Sets the `x-repo-commit` response header to `commit`.
@@ -288,7 +287,7 @@ impl HubRepository {
         }
         // Try to parse repository metadata first. It also has a `tags` field, but that field lists keywords, not Git tags.
         if let Ok(RevisionCommit { sha }) = serde_json::from_slice(document) {
-            return is_hex(&sha, 40).then_some((sha, true));
+            return is_commit(&sha).then_some((sha, true));
         }
         let Refs { branches, tags, converts } = serde_json::from_slice(document).ok()?;
         let revision = percent_decode(revision);
@@ -297,6 +296,6 @@ impl HubRepository {
         };
         let commit =
             [branches, tags, converts].into_iter().flatten().find(matches_revision)?.target_commit;
-        is_hex(&commit, 40).then_some((commit, false))
+        is_commit(&commit).then_some((commit, false))
     }
 }

@@ -4,11 +4,11 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
-use crate::digest::{Algorithm, Digest, is_hex};
-use crate::hub::raw_to_resolve_path;
+use crate::digest::{Algorithm, Digest};
+use crate::hub::{raw_to_resolve_path, stated_digest};
 use crate::hub_path::{
-    COMMIT_HEADER, COMMIT_QUERY, is_repository, is_valid_name, parse_api_path, pin_to_commit,
-    revision_of_file, split_kind,
+    COMMIT_HEADER, COMMIT_QUERY, is_commit, is_repository, is_valid_name, parse_api_path,
+    pin_to_commit, revision_of_file, split_kind,
 };
 use crate::lfs::LfsObject;
 use crate::preset::{
@@ -109,7 +109,7 @@ impl Preset for HuggingFace {
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         if let Some(revision) = revision_of_file(path) {
-            let class = if is_hex(revision, 40) {
+            let class = if is_commit(revision) {
                 FreshnessClass::Immutable
             } else {
                 FreshnessClass::Revalidate
@@ -240,10 +240,7 @@ impl Preset for HuggingFace {
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
-        let etag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
-        let hex = etag.trim_start_matches("W/").trim_matches('"');
-        Digest::from_hex(Algorithm::Sha256, hex)
-            .or_else(|| Digest::from_hex(Algorithm::GitSha1, hex))
+        stated_digest(headers)
     }
 
     fn versioned_path(&self, path: &str, headers: &HeaderMap) -> Option<String> {
@@ -280,7 +277,7 @@ fn is_paths_info(path: &str) -> bool {
         // Accept only `main` or a commit as the revision, because `a/paths-info/X` could also mean the endpoint `X` of the repository
         // `a/paths-info`.
         [name, "paths-info", revision] => {
-            may_lack_owner && is_valid_name(name) && (revision == "main" || is_hex(revision, 40))
+            may_lack_owner && is_valid_name(name) && (revision == "main" || is_commit(revision))
         }
         _ => false,
     })
@@ -298,7 +295,7 @@ fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue>
 /// Replaces the branch or tag in a file's `resolve/` path with `commit`.
 fn path_at_commit(path: &str, commit: &str) -> Option<String> {
     let revision =
-        revision_of_file(path).filter(|revision| !is_hex(revision, 40) && is_hex(commit, 40))?;
+        revision_of_file(path).filter(|revision| !is_commit(revision) && is_commit(commit))?;
     let commit_path =
         path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
     (revision_of_file(&commit_path) == Some(commit)).then_some(commit_path)

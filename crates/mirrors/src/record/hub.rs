@@ -13,8 +13,9 @@ use crate::digest::{Algorithm, Digest, is_hex};
 use crate::entry::fields_of;
 use crate::hub::{
     FileTable, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner, TableRow,
+    has_linked_size,
 };
-use crate::hub_path::{COMMIT_HEADER, is_repository};
+use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
 use crate::sha256::Sha256;
 
 /// Derives an own model's commit from the names and digests of its files, which must be sorted and have no line break in a name. Clients
@@ -35,22 +36,20 @@ impl KindRules for ModelRules {
     }
 
     fn is_version(&self, version: &str) -> bool {
-        is_lower_hex(version, 40)
+        is_commit(version) && is_lower_hex(version, version.len())
     }
 
     fn is_tag(&self, tag: &str) -> bool {
-        is_safe_path(tag) && !is_hex(tag, 40)
+        is_safe_path(tag) && !is_commit(tag)
     }
 
     fn may_have(&self, _record: &ArtifactRecord, file: &RecordedFile) -> bool {
-        matches!(file.digest.algorithm(), Algorithm::Sha256 | Algorithm::GitSha1)
-            && file.path.is_none()
+        let algorithm = file.digest.algorithm();
+        self.algorithm(Some(algorithm)) == algorithm && file.path.is_none()
     }
 
     fn algorithm(&self, upstream_algorithm: Option<Algorithm>) -> Algorithm {
-        upstream_algorithm
-            .filter(|algorithm| *algorithm == Algorithm::GitSha1)
-            .unwrap_or(Algorithm::Sha256)
+        upstream_algorithm.filter(|algorithm| algorithm.is_git()).unwrap_or(Algorithm::Sha256)
     }
 
     fn path_of(&self, model: &ArtifactRecord, file: &RecordedFile) -> String {
@@ -70,8 +69,10 @@ impl KindRules for ModelRules {
         let mut headers = vec![
             (COMMIT_HEADER, model.version.clone()),
             ("x-linked-etag", format!("\"{}\"", file.digest.hex())),
-            ("x-linked-size", file.size.to_string()),
         ];
+        if has_linked_size(&file.digest) {
+            headers.push(("x-linked-size", file.size.to_string()));
+        }
         let entry = fields_of(file.entry.as_ref());
         let xet_hash = entry.get("xetHash").and_then(Value::as_str).filter(|hash| is_hex(hash, 64));
         headers.extend(xet_hash.map(|hash| ("x-xet-hash", hash.to_owned())));
@@ -151,7 +152,8 @@ pub fn hub_response(
         if row.is_folder {
             search.add(ListEntry::folder(path).with_recorded_fields(model.folders.get(path)));
         } else if let Some(file) = model.files.get(row.source) {
-            let derived_entry = ListEntry::file(&file.name, file.size, &file.digest);
+            let derived_entry =
+                ListEntry::file(&model.version, &file.name, file.size, &file.digest);
             search.add(
                 derived_entry
                     .with_recorded_fields(file.entry.as_ref())

@@ -86,7 +86,7 @@ fn add_lists(model: &mut ArtifactRecord, listing_pages: &[&[u8]]) {
         .flat_map(|page| serde_json::from_slice::<Vec<ListEntry>>(page).unwrap_or_default())
     {
         let derived_entry = match files.get(listed_entry.path.as_str()) {
-            Some(file) => ListEntry::file(&file.name, file.size, &file.digest),
+            Some(file) => ListEntry::file(&model.version, &file.name, file.size, &file.digest),
             None if folders.contains(listed_entry.path.as_str()) => {
                 ListEntry::folder(&listed_entry.path)
             }

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::digest::is_hex;
 use crate::hub::HubRepository;
-use crate::hub_path::{is_valid_name, parse_api_path, pin_to_commit, revision_of_file};
+use crate::hub_path::{is_commit, is_valid_name, parse_api_path, pin_to_commit, revision_of_file};
 
 /// The mirror-relative path of the node's Xet endpoints.
 pub const XET_FOLDER: &str = "-/xet";
@@ -50,7 +50,7 @@ impl<'a> XetRequest<'a> {
             };
         }
         if let Some(commit) = query.and_then(|query| query.strip_prefix(TOKEN_QUERY)) {
-            let commit = Some(commit).filter(|commit| is_hex(commit, 40));
+            let commit = Some(commit).filter(|commit| is_commit(commit));
             return revision_of_file(path).map(|_| Self::FileToken(pin_to_commit(path, commit)));
         }
         XetRevision::of(path).map(Self::RevisionToken)

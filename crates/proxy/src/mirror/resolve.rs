@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::header::{AGE, DATE};
 use http::{HeaderMap, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, ResponseDirectives};
-use straightway_mirrors::{Algorithm, HubRequest};
+use straightway_mirrors::HubRequest;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit};
 
 use super::fields::set_lifetime;
@@ -197,10 +197,10 @@ impl HubAccess<'_> {
         None
     }
 
-    /// Copies a small file that is stored under its commit or its default branch. Git's SHA-1 is too weak to name a body that all paths share,
-    /// so each URL has its own.
+    /// Copies a small file that is stored under its commit or its default branch. Git's IDs name no body that all paths share, because
+    /// SHA-1 is too weak for that, so each URL has its own.
     pub(super) async fn copy_small_file(self, body: &SharedBodyId) -> Option<Response<OriginBody>> {
-        body.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::GitSha1)?;
+        body.digest.as_ref().filter(|digest| digest.algorithm().is_git())?;
         let path = match &body.versioned_path {
             Some(path) => self.reader.locate(path)?,
             None => self.request.commit().and_then(|_| self.file_in(HubRequest::MAIN))?,

@@ -1,6 +1,7 @@
 //! [`Commit`]: a commit of a model, with the date that its files have in a bucket.
 use reqsign_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use straightway_mirrors::is_commit;
 
 /// The base for synthetic commit dates, in Unix seconds (in 2001). A commit without a known date gets this value plus an offset of up to
 /// nine years, derived from its ID.
@@ -9,18 +10,18 @@ const SYNTHETIC_DATE_BASE_SECS: u32 = 1_000_000_000;
 /// A commit of a model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
-    /// The commit's ID: 40 hexadecimal digits in lower case.
+    /// The commit's ID: 40 or 64 hexadecimal digits in lower case.
     pub id: String,
     /// The commit's date, in seconds since the Unix epoch.
     pub date_seconds: u32,
 }
 
 impl Commit {
-    /// Parses a commit ID of 40 hexadecimal digits. Returns `None` for anything else, such as a branch or tag name.
+    /// Parses a whole commit ID. Returns `None` for anything else, such as a branch or tag name.
     ///
     /// The date is derived from the ID, so that all members agree on it and clients that compare dates notice when the commit changes.
     pub fn from_id(revision: &str) -> Option<Self> {
-        if revision.len() != 40 || !revision.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        if !is_commit(revision) {
             return None;
         }
         let offset = u32::from_str_radix(revision.get(..7)?, 16).ok()?;

@@ -9,12 +9,14 @@ use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_s
 use straightway_mirrors::{Algorithm, Digest};
 
 use super::card;
-use super::scan::{FolderScan, FoundFile, children, name_of, read_document};
+use super::scan::{FolderScan, FoundFile, children, len_of, name_of, read_document};
 use super::source::{BundleSource, SourceError, read_error_for};
 
 const KIND: RecordKind = RecordKind::HuggingFace;
 /// Maximum number of files per bundle manifest, which keeps the manifest below its size limit.
 const MAX_FILES_PER_MANIFEST: usize = 10_000;
+/// The hub keeps no longer files in Git.
+const MAX_GIT_FILE_BYTES: u64 = 10 << 20;
 /// Names of files that file managers leave behind.
 const IGNORED_NAMES: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
 
@@ -52,18 +54,16 @@ pub(super) fn open(
         }
         let mut snapshots = list_snapshots(&path, &repository, scan)?;
         if mode == ImportMode::Blobs {
-            // Small files must stay in their snapshots: the hub identifies them by Git SHA-1, so a mirror stores them by snapshot path.
+            // Small files must stay in their snapshots: the hub identifies them by Git's ID, so a mirror stores them by snapshot path.
             // Large files that are symlinked are listed separately below.
             for (model, local_files) in &mut snapshots {
                 model.files.clear();
                 local_files.retain(|file| match &file.expected_digest {
-                    Some(digest) => {
-                        digest.algorithm() == Algorithm::GitSha1 || !file.path.is_symlink()
-                    }
+                    Some(digest) => digest.algorithm().is_git() || !file.path.is_symlink(),
                     None => false,
                 });
             }
-            snapshots.extend(list_large_files(&path, &repository, scan)?);
+            snapshots.extend(list_large_files(&path, &repository, &snapshots, scan)?);
         }
         all_snapshots.extend(snapshots);
     }
@@ -103,9 +103,14 @@ pub(super) fn find_repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>,
 fn list_large_files(
     folder: &Path,
     repository: &str,
+    snapshots: &[Snapshot],
     scan: &mut FolderScan,
 ) -> Result<Vec<Snapshot>, SourceError> {
     let mut files = scan.list(&folder.join("blobs"), is_ignored)?;
+    // Other IDs may have 64 digits too.
+    let other_files = snapshots.iter().flat_map(|(_, local_files)| local_files);
+    let other_blobs: HashSet<_> = other_files.filter_map(|file| blob_name(&file.path)).collect();
+    files.retain(|file| !other_blobs.contains(&file.name));
     let mut groups = Vec::new();
     files.retain_mut(|file| {
         file.expected_digest = Digest::from_hex(Algorithm::Sha256, &file.name);
@@ -140,8 +145,7 @@ fn list_snapshots(
         local_files.retain_mut(|file| {
             // Take the expected digest from the symlink's target, or else from the file list. On a file system without symlinks, the
             // Hugging Face client puts the file itself in the snapshot.
-            let link_digest =
-                fs::read_link(&file.path).ok().and_then(|blob| parse_digest(name_of(&blob)));
+            let link_digest = linked_digest(&file.path, commit);
             let listed_file = file_list.as_ref().and_then(|all| all.get(&file.name));
             file.expected_digest = link_digest
                 .or_else(|| listed_file.map(|recorded_file| recorded_file.digest.clone()));
@@ -182,8 +186,11 @@ fn read_file_list(
     let CachedTree { files } =
         serde_json::from_slice(&document).map_err(|error| SourceError::Read(path, error.into()))?;
     let to_recorded_file = |(name, entry): (String, TreeEntry)| {
-        let digest = parse_digest(&entry.lfs_sha256.unwrap_or(entry.blob_id))
-            .filter(|_| is_safe_path(&name))?;
+        let digest = match &entry.lfs_sha256 {
+            Some(hex) => Digest::from_hex(Algorithm::Sha256, hex),
+            None => Digest::from_git_id(&entry.blob_id),
+        };
+        let digest = digest.filter(|_| is_safe_path(&name))?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
         let xet_entry = entry.xet_hash.map(|hash| {
             [("xetHash".to_owned(), serde_json::Value::from(hash))].into_iter().collect()
@@ -204,10 +211,20 @@ fn is_ignored(path: &Path) -> bool {
     IGNORED_NAMES.contains(&name_of(path))
 }
 
-fn parse_digest(hex: &str) -> Option<Digest> {
-    [Algorithm::Sha256, Algorithm::GitSha1]
-        .into_iter()
-        .find_map(|algorithm| Digest::from_hex(algorithm, hex))
+/// The name of the blob to which a snapshot's file links. It is the file's tag at the hub.
+fn blob_name(path: &Path) -> Option<String> {
+    fs::read_link(path).ok().map(|blob| name_of(&blob).to_owned())
+}
+
+/// The digest in the link of a file of `commit`. If Git's IDs have 64 digits too, only the bytes tell which of the two it is.
+fn linked_digest(path: &Path, commit: &str) -> Option<Digest> {
+    let hex = blob_name(path)?;
+    let git_id = Digest::from_git_id(&hex)?;
+    let Some(sha256) = Digest::from_hex(Algorithm::Sha256, &hex) else { return Some(git_id) };
+    let is_in_git = commit.len() == hex.len()
+        && len_of(path).is_some_and(|len| len <= MAX_GIT_FILE_BYTES)
+        && fs::read(path).is_ok_and(|bytes| git_id.compute(&bytes).as_ref() == Some(&git_id));
+    Some(if is_in_git { git_id } else { sha256 })
 }
 
 /// Derives the repository name from a cache folder's name: `models--ORG--NAME` gives `ORG/NAME`.

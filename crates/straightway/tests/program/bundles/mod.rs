@@ -3,6 +3,7 @@ mod conflicts;
 mod expected_ledger;
 mod export_reads;
 mod folders;
+mod hub_formats;
 mod image_shapes;
 mod large;
 mod needed;
