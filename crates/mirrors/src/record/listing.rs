@@ -7,18 +7,24 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use serde_json::Value;
 
 use super::{PageEntry, PageExcerpt, RecordKind};
-use crate::preset::{UpstreamLocation, file_name, percent_decode};
-use crate::presets::find_preset;
+use crate::preset::{file_name, percent_decode};
+use crate::presets::npm::parse_tarball_path;
+use crate::presets::pypi::{normalize_name, parse_archive_name};
 
 /// The reason with which a page deprecates or yanks a withdrawn file. It needs no escapes, so other nodes find it in any form of the page.
 pub(super) const WITHDRAWN: &str =
     "the registry has withdrawn this release, and the mirror serves only its own copy";
+
+/// The page of a Python project has its title within this length.
+const BEGINNING_BYTES: usize = 32 << 10;
 
 /// The versions and files on a package's page, as hashes of their names.
 #[derive(Debug, Default)]
 pub struct PageListing {
     /// False for a gateway's page, a malformed one, and npm's document of one version.
     is_package_page: bool,
+    /// Whether the page shows that it is about this very package, and so that the service lets its reader see the package.
+    pub names_package: bool,
     listed: HashSet<u64>,
     /// The versions that the rules of another mirror have taken off the page.
     restricted: HashSet<u64>,
@@ -37,6 +43,10 @@ pub struct ListingReader {
     package: String,
     excerpt: PageExcerpt,
     listing: PageListing,
+    /// Whether the page links to a file of another package.
+    has_other_files: bool,
+    /// The first [`BEGINNING_BYTES`] of the page, because the excerpt leaves out the text of HTML.
+    beginning: Vec<u8>,
 }
 
 impl PageListing {
@@ -62,13 +72,8 @@ impl PageListing {
         size_of::<Self>() + 10 * hashes + self.first_link.as_ref().map_or(0, String::len)
     }
 
-    fn add(&mut self, kind: RecordKind, package: &str, entry: &PageEntry<'_>) {
+    fn add(&mut self, kind: RecordKind, entry: &PageEntry<'_>) {
         self.first_link.get_or_insert_with(|| entry.link.clone());
-        if kind == RecordKind::PyPi && !self.is_package_page {
-            let location = UpstreamLocation::from_path(&entry.name, None);
-            let subject = find_preset("pypi").and_then(|preset| preset.subject(&location));
-            self.is_package_page = subject.is_some_and(|subject| subject.repository == package);
-        }
         if is_marked_withdrawn(entry) {
             return;
         }
@@ -85,20 +90,34 @@ impl ListingReader {
     /// Begins to read a page of `package`, in any of its forms.
     pub fn new(kind: RecordKind, package: &str) -> Self {
         let excerpt = PageExcerpt::new(kind);
-        Self { kind, package: package.to_owned(), excerpt, listing: PageListing::default() }
+        Self {
+            kind,
+            package: package.to_owned(),
+            excerpt,
+            listing: PageListing::default(),
+            has_other_files: false,
+            beginning: Vec::new(),
+        }
     }
 
     /// Reads the next bytes.
     pub fn push(&mut self, bytes: &[u8]) {
+        self.beginning.extend(bytes.iter().take(BEGINNING_BYTES - self.beginning.len()));
         self.excerpt.push(bytes, |entry| {
-            self.listing.add(self.kind, &self.package, &entry);
+            if !self.listing.names_package
+                && let Some(package) = package_of(self.kind, &entry)
+            {
+                self.listing.names_package = package == self.package;
+                self.has_other_files |= package != self.package;
+            }
+            self.listing.add(self.kind, &entry);
             false
         });
     }
 
     /// Ends the page.
     pub fn finish(self) -> PageListing {
-        let Self { kind, excerpt, mut listing, .. } = self;
+        let Self { kind, package, excerpt, mut listing, has_other_files, beginning } = self;
         let Some(text) = excerpt.finish() else { return PageListing::default() };
         let rest: Value = serde_json::from_slice(&text).unwrap_or_default();
         if kind == RecordKind::Npm {
@@ -110,9 +129,19 @@ impl ListingReader {
             listing.listed.extend(names_in(&rest["versions"]));
             listing.restricted = names_in(&rest["policyRestrictions"]["versions"]);
             listing.dated = names_in(&rest["time"]);
+            // The document of a single version has `dist`.
+            listing.names_package |= rest["name"] == package.as_str()
+                && (listing.is_package_page || rest["dist"].is_object());
         } else {
-            listing.is_package_page |= rest["files"].is_array()
-                || String::from_utf8_lossy(&text).contains("pypi:repository-version");
+            let has_tag = String::from_utf8_lossy(&text).contains("pypi:repository-version");
+            let is_named = |name: &str| normalize_name(name).is_some_and(|name| name == package);
+            let is_empty_page = if rest.is_object() {
+                rest["files"].is_array() && rest["name"].as_str().is_some_and(is_named)
+            } else {
+                title_of(&beginning).map_or(has_tag, |name| is_named(&name))
+            };
+            listing.is_package_page = listing.names_package || has_tag || rest["files"].is_array();
+            listing.names_package |= is_empty_page && !has_other_files;
         }
         listing
     }
@@ -123,6 +152,22 @@ pub(super) fn is_marked_withdrawn(entry: &PageEntry<'_>) -> bool {
     str::from_utf8(entry.text).is_ok_and(|text| text.contains(WITHDRAWN))
 }
 
+/// The package to which the file of `entry` belongs, if its name tells.
+fn package_of(kind: RecordKind, entry: &PageEntry<'_>) -> Option<String> {
+    if kind == RecordKind::Npm {
+        parse_tarball_path(&percent_decode(&entry.link)).map(|(package, _)| package)
+    } else {
+        parse_archive_name(&entry.name).map(|(project, _)| project)
+    }
+}
+
+/// The project in the usual title of a Python index's page.
+fn title_of(html: &[u8]) -> Option<String> {
+    let html = String::from_utf8_lossy(html).to_ascii_lowercase();
+    let mut texts = html.split('<').filter_map(|element| Some(element.split_once('>')?.1.trim()));
+    texts.find_map(|text| Some(text.split_once("links for ")?.1.to_owned()))
+}
+
 fn hash(name: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
 }
@@ -131,6 +176,38 @@ fn hash(name: &str) -> u64 {
 mod tests {
     use super::*;
     use RecordKind::{Npm, PyPi};
+
+    #[test]
+    fn a_page_names_its_package_by_a_file_a_title_or_a_field() {
+        let tag = r#"<meta name="pypi:repository-version" content="1.0">"#;
+        for (kind, page, expected) in [
+            (Npm, r#"{"name": "a", "versions": {}}"#, true),
+            (Npm, r#"{"name": "a", "dist": {}}"#, true),
+            (Npm, r#"{"versions": {"1": {"dist": {"tarball": "http://h/a/-/a-1.tgz"}}}}"#, true),
+            (
+                Npm,
+                r#"{"name": "b", "versions": {"1": {"dist": {"tarball": "/b/-/b-1.tgz"}}}}"#,
+                false,
+            ),
+            (Npm, r#"{"name": "a", "error": "sign in"}"#, false),
+            (Npm, r#"{"versions": {}}"#, false),
+            (PyPi, r#"<a href="/b-1.zip">b</a><a href="/A-1.zip">a</a>"#, true),
+            (PyPi, r#"{"name": "A", "files": []}"#, true),
+            (PyPi, "<h1>Links for A</h1>", true),
+            (PyPi, tag, true),
+            (PyPi, &format!("{tag}<h1>Links for ab</h1>"), false),
+            (PyPi, &format!(r#"{tag}<a href="/b-1.zip">b</a>"#), false),
+            (PyPi, r#"{"name": "b", "files": []}"#, false),
+            (PyPi, r#"{"name": "a", "error": "no links for a"}"#, false),
+            (PyPi, r#"{"files": []}"#, false),
+            (PyPi, "no links for a", false),
+            (PyPi, "", false),
+        ] {
+            let mut reader = ListingReader::new(kind, "a");
+            page.as_bytes().chunks(3).for_each(|chunk| reader.push(chunk));
+            assert_eq!(reader.finish().names_package, expected, "{page}");
+        }
+    }
 
     #[test]
     fn only_the_page_of_the_package_can_omit_a_file() {

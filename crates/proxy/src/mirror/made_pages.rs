@@ -27,8 +27,6 @@ use crate::logged::LoggedResult as _;
 const MAX_BYTES: usize = 48 << 20;
 /// The estimated memory of the headers of a page.
 const PAGE_OVERHEAD_BYTES: usize = 1024;
-/// A package's page has its title or its first link within this length.
-const BEGINNING_BYTES: usize = 32 << 10;
 /// Each writer holds a compressed page.
 const MAX_CONCURRENT_WRITERS: usize = 4;
 /// A service may renew the signatures in its links without changing a weak `ETag`.
@@ -208,20 +206,6 @@ impl PageSource {
 
     pub(super) fn headers(&self) -> &HeaderMap {
         self.response.head.headers()
-    }
-
-    /// Returns the first [`BEGINNING_BYTES`] of the text.
-    pub(super) async fn beginning(mut self) -> Option<Vec<u8>> {
-        coding::decode(&mut self.response);
-        let mut body = self.response.body.into_delivery()?;
-        let mut text = Vec::new();
-        while text.len() < BEGINNING_BYTES
-            && let Some(chunk) = body.next().await
-        {
-            let chunk = chunk.ok_or_log("a page cannot be read")?;
-            text.extend_from_slice(&chunk[..chunk.len().min(BEGINNING_BYTES - text.len())]);
-        }
-        Some(text)
     }
 
     /// Passes the text to `on_chunk` on another thread, because a long page would delay this thread's clients.

@@ -20,11 +20,11 @@ use futures_util::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::record::{
-    PackagePage, PageAddition, PageEdits, PageExcerpt, PageMergeMode, PageWriter, RecordKind,
-    RecordReason, StoredRecord,
+    PackagePage, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordReason, StoredRecord,
 };
-use straightway_mirrors::{Resource, Rewrite, StorageForm, UpstreamLocation};
+use straightway_mirrors::{Resource, Rewrite, StorageForm};
 
+use self::withdrawals::read_listing;
 use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
@@ -96,7 +96,9 @@ impl MirrorHandler<'_> {
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::Override) };
             Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
         };
-        let key = ("own", records.result_cache_key(), self.page_key());
+        // Routes that differ only in their host may have one key for the page, but list other versions.
+        let key =
+            ("own", self.client_request.route.id(), records.result_cache_key(), self.page_key());
         let plans = &self.mirrors.recent_results.plans;
         let plan =
             plans.get_or_compute(key, self.mirrors.reuse_policy(true), make_plan.boxed()).await;
@@ -127,10 +129,7 @@ impl MirrorHandler<'_> {
                 Some(etag) => vec![SourceVersion::Current(etag.clone())],
                 None => versions_of(vec![self.current_page(None).await?]).await?,
             };
-            // Only in Python can a gateway's page be parsed as that of the package.
-            if records.kind == RecordKind::PyPi
-                && !kept_records.iter().all(|record| self.is_listed_for_all(record))
-            {
+            if !kept_records.iter().all(|record| self.is_listed_for_all(record)) {
                 let page = self.current_page(sources.first()).await?;
                 if !self.is_page_of_package(&records, page).await {
                     kept_records.retain(|record| self.is_listed_for_all(record));
@@ -271,15 +270,25 @@ impl MirrorHandler<'_> {
         false
     }
 
-    /// Whether `page` comes from the index, and not from a gateway that has refused the client.
+    /// Whether `page` is the package's own. A gateway may answer a client that it refuses with 200, and any type and text.
     async fn is_page_of_package(&self, records: &RecordReader<'_>, page: PageSource) -> bool {
-        if is_html(page.headers()) != Some(true) {
+        // A dry run has no bodies, and no client gets its result.
+        if matches!(self.source, StepSource::DryRun(_)) {
             return true;
         }
-        // A dry run has no bodies, and no client gets its result.
-        records.kind == RecordKind::PyPi
-            && (matches!(self.source, StepSource::DryRun(_))
-                || page.beginning().await.is_some_and(|html| is_project_page(records, &html)))
+        let listing = match page.version.clone() {
+            Some(version) => {
+                let read = async {
+                    let listing = read_listing(records, page).await?;
+                    let bytes = listing.memory_bytes();
+                    Some((listing, bytes))
+                };
+                let listings = &self.mirrors.recent_results.listings;
+                listings.find_or_make(("proof", self.page_key()), version, read.boxed()).await
+            }
+            None => read_listing(records, page).await.map(Arc::new),
+        };
+        listing.is_some_and(|listing| listing.names_package)
     }
 
     /// Opens the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
@@ -493,21 +502,4 @@ impl MirrorHandler<'_> {
             .extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
         to_stale_response(self.client_request, response)
     }
-}
-
-/// Whether `html` links to a file of the Python project. A page without files must have the tag of PEP 629 or the usual title.
-fn is_project_page(records: &RecordReader<'_>, html: &[u8]) -> bool {
-    let project = &records.name.repository;
-    let text = String::from_utf8_lossy(html).to_ascii_lowercase();
-    if text.contains("pypi:repository-version") || text.contains(&format!("links for {project}")) {
-        return true;
-    }
-    let mut has_file = false;
-    PageExcerpt::new(records.kind).push(html, |entry| {
-        let location = UpstreamLocation { host: None, path: entry.name, query: None };
-        let subject = records.name.kind.subject(&location);
-        has_file |= subject.is_some_and(|subject| subject.repository == *project);
-        false
-    });
-    has_file
 }

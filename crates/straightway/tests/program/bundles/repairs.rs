@@ -187,6 +187,26 @@ fn the_page_of_a_gateway_proves_no_right_to_the_kept_versions_of_a_login() {
 }
 
 #[test]
+fn only_the_document_of_an_npm_package_gets_the_kept_versions_of_a_login() {
+    let (mut registry, site) = package_of_login("0.1.0", true);
+    site.run(&["purge", "/npm/a"]);
+    registry.otherwise(|asked| match asked.field(LOGIN.0) {
+        Some("Bearer reader") => Reply::ok(r#"{"name": "a", "versions": {}}"#),
+        Some("Bearer other") => Reply::ok(r#"{"name": "b", "versions": {}}"#),
+        _ => Reply::ok(r#"{"error": "sign in"}"#),
+    });
+    let lists_version = |login| {
+        let client = Puller { login: Some(login), ..site.client() };
+        client.get("/npm/a").unwrap().text().contains("1.0.0")
+    };
+    let verdicts = || ["Bearer reader", "Bearer other", "Bearer stranger"].map(lists_version);
+    assert_eq!(verdicts(), [true, false, false]);
+    site.run(&["purge", "--all", "--soft", "--yes"]);
+    registry.stop();
+    assert_eq!(verdicts(), [true, false, false], "in an outage");
+}
+
+#[test]
 fn only_the_page_of_a_python_project_gets_the_kept_wheels_of_a_login() {
     const WHEEL: &str = "/packages/secret/a-1.0-py3-none-any.whl";
     let html = |text: &str| Reply::ok(text.to_owned()).with("content-type: text/html");
@@ -196,6 +216,12 @@ fn only_the_page_of_a_python_project_gets_the_kept_wheels_of_a_login() {
         Some("Bearer title") => html("<h1>Links for a</h1>"),
         Some("Bearer tag") => html("<meta name=\"pypi:repository-version\" content=\"1.0\">"),
         Some(login) if login == LOGIN.1 => html(&format!("<a href=\"{WHEEL}\">a</a>")),
+        Some("Bearer json") => Reply::ok("{}").with("content-type: application/json"),
+        Some("Bearer text") => Reply::ok("Sign in").with("content-type: text/plain"),
+        Some("Bearer untyped") => Reply::ok("Sign in"),
+        Some("Bearer empty") => Reply::ok(""),
+        Some("Bearer other-title") => html("<h1>Links for ab</h1>"),
+        Some("Bearer other-json") => Reply::ok(r#"{"name": "b", "files": []}"#),
         _ => {
             html("<h1>Sign in</h1><a href=\"/vpn-1.0.zip\">VPN</a><a href=\"/simple/a/\">Back</a>")
         }
@@ -215,12 +241,21 @@ fn only_the_page_of_a_python_project_gets_the_kept_wheels_of_a_login() {
         200
     );
     let readers = [LOGIN.1, "Bearer other-file", "Bearer title", "Bearer tag"].map(Some);
-    let strangers = [Some("Bearer stranger"), None];
+    let strangers = [
+        None,
+        Some("Bearer stranger"),
+        Some("Bearer json"),
+        Some("Bearer text"),
+        Some("Bearer untyped"),
+        Some("Bearer empty"),
+        Some("Bearer other-title"),
+        Some("Bearer other-json"),
+    ];
     let verdicts = || (readers.map(lists_wheel), strangers.map(lists_wheel));
-    assert_eq!(verdicts(), ([true; 4], [false; 2]));
+    assert_eq!(verdicts(), ([true; 4], [false; 8]));
     site.run(&["purge", "--all", "--soft", "--yes"]);
     index.stop();
-    assert_eq!(verdicts(), ([true; 4], [false; 2]), "in an outage");
+    assert_eq!(verdicts(), ([true; 4], [false; 8]), "in an outage");
 }
 
 #[test]

@@ -242,7 +242,10 @@ fn is_current_page(head: &Response<()>, reason: Option<Reason>) -> bool {
         && reason != Some(Reason::OriginError)
 }
 
-async fn read_listing(records: &RecordReader<'_>, page: PageSource) -> Option<PageListing> {
+pub(super) async fn read_listing(
+    records: &RecordReader<'_>,
+    page: PageSource,
+) -> Option<PageListing> {
     let reader = ListingReader::new(records.kind, &records.name.repository);
     let (reader, _) = page.read(reader, ListingReader::push).await?;
     tokio::task::spawn_blocking(|| reader.finish()).await.ok_or_log("a page cannot be parsed")
