@@ -165,6 +165,12 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// Returns the path prefix of all files of the package at `location`, which is empty if they may lie anywhere. `None` if the service
+    /// grants no access by package.
+    fn package_folder(&self, _location: &UpstreamLocation) -> Option<String> {
+        None
+    }
+
     /// Returns the model, image or package that a request refers to, if any. This also covers requests that are not cached.
     fn subject(&self, _location: &UpstreamLocation) -> Option<RequestedArtifact> {
         None

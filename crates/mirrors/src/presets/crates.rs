@@ -73,6 +73,10 @@ impl Preset for Crates {
         crate::preset::semantic_version_keys(version)
     }
 
+    fn package_folder(&self, location: &UpstreamLocation) -> Option<String> {
+        self.subject(location).map(|_| String::new())
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let subject_for = |name| self.repository_named(name).map(RequestedArtifact::for_repository);
         if let Some((name, version)) = parse_download_path(&location.path) {

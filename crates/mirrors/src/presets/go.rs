@@ -37,6 +37,10 @@ impl Preset for Go {
         crate::preset::semantic_version_keys(version)
     }
 
+    fn package_folder(&self, location: &UpstreamLocation) -> Option<String> {
+        location.path.split_once("/@").map(|(module, _)| format!("{module}/@"))
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = unescape_module_path(&percent_decode(&location.path));
         let parse_latest = || Some((path.strip_suffix("/@latest")?, ""));

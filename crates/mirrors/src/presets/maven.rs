@@ -44,6 +44,13 @@ impl Preset for Maven {
         ClientSetup::manual(address, login)
     }
 
+    fn package_folder(&self, location: &UpstreamLocation) -> Option<String> {
+        let (folder, name) = location.path.rsplit_once('/')?;
+        let is_in_version = !name.starts_with("maven-metadata") || folder.ends_with("-SNAPSHOT");
+        let artifact = if is_in_version { folder.rsplit_once('/')?.0 } else { folder };
+        coordinates(artifact).map(|_| format!("{artifact}/"))
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;

@@ -128,6 +128,10 @@ impl Preset for Npm {
         crate::preset::semantic_version_keys(version)
     }
 
+    fn package_folder(&self, location: &UpstreamLocation) -> Option<String> {
+        Some(self.subject(location)?.repository + "/")
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         if let Some((name, version)) = parse_tarball_path(&path) {

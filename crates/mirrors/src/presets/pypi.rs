@@ -119,6 +119,10 @@ impl Preset for PyPi {
         }
     }
 
+    fn package_folder(&self, location: &UpstreamLocation) -> Option<String> {
+        self.subject(location).map(|_| String::new())
+    }
+
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let name = file_name(&path);

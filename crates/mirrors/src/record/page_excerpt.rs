@@ -14,7 +14,8 @@ const MAX_EXCERPT_BYTES: usize = 64 << 20;
 pub struct PageEntry<'a> {
     /// The version's number, or the file's name.
     pub name: String,
-    pub(super) link: String,
+    /// The URL of its file, as the page has it.
+    pub link: String,
     /// The JSON object or HTML tag.
     pub(super) text: &'a [u8],
 }

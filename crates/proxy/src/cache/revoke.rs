@@ -110,7 +110,7 @@ impl HttpCache {
     }
 
     /// Returns the stored keys that begin with `prefix` and end with one of `suffixes`.
-    async fn keys_between(&self, prefix: &str, suffixes: &[String]) -> Vec<String> {
+    pub(crate) async fn keys_between(&self, prefix: &str, suffixes: &[String]) -> Vec<String> {
         let is_match = |key: &String| {
             suffixes.iter().any(|suffix| key.ends_with(suffix)) && self.store.may_contain(key)
         };

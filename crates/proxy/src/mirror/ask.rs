@@ -183,6 +183,12 @@ impl<'a> MirrorFetch<'a> {
         };
         let ends_proof = mirror_request.is_private()
             && (is_refused || result.as_ref().is_ok_and(may_be_login_page));
+        // The rules of a centre refuse versions, and not logins.
+        let is_by_rule = result.as_ref().is_ok_and(|response| refusal_in(response).is_some());
+        if is_refused && mirror_request.is_private() && !is_by_rule {
+            let status = head.ok().map(|(status, _)| status);
+            Box::pin(mirrors.revoke_package_access(request, mirror_request, status)).await;
+        }
         if is_refused {
             let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
             if !(is_withdrawn && store.is_kept_anywhere(request.key())) {

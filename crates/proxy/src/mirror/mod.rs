@@ -60,6 +60,7 @@ mod reader;
 mod recent;
 mod recorded;
 mod redirects;
+mod refused_package;
 mod renamed;
 mod resolve;
 mod response;

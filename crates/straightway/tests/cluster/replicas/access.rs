@@ -55,6 +55,28 @@ fn private_files_stay_private_on_every_holder_and_a_refused_login_loses_them_on_
 }
 
 #[test]
+fn a_login_that_is_refused_a_page_loses_the_files_of_its_package_on_all_members() {
+    let services = Services::start();
+    let site = ClusterSite::start(&services.routes(), "64MiB", &[]);
+    let releases = [Source::Npm, Source::PyPi].map(|source| services.publish(source, "gated"));
+    services.admit_only(&[ANN]);
+    site.assert_served(Some(ANN), &releases);
+    services.admit_only(&[]);
+    for release in &releases {
+        eventually("the page is refused", || {
+            let status = site.clients(Some(ANN))[1].get(&release.pointer())?.status;
+            (status == 401).then_some(()).ok_or_else(|| status.to_string())
+        });
+    }
+    services.fail(503);
+    for client in site.clients(Some(ANN)) {
+        for release in &releases {
+            assert_ne!(client.get(&release.path).unwrap().status, 200, "{release:?}");
+        }
+    }
+}
+
+#[test]
 fn allow_and_deny_close_kept_files_on_every_member_and_remove_none() {
     let services = Services::start();
     let mut site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);

@@ -11,6 +11,7 @@ mod losses;
 mod made_pages;
 mod months;
 mod records;
+mod refused_packages;
 mod registries;
 mod removals;
 mod republished;
