@@ -181,6 +181,13 @@ impl Proxy {
         request: &Arc<ProxyRequest>,
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
+        if !request.route.neighbours.stricter.is_empty()
+            && self.mirrors.reaches_own_file_of_other(request).boxed().await
+        {
+            let mut absence = ProxyResponse::no_content(request);
+            *absence.head.status_mut() = http::StatusCode::NOT_FOUND;
+            return Ok(absence);
+        }
         let result = match request.preset() {
             Some(preset) => match xet_request(&request.route, &request.method, &request.uri) {
                 Some(parsed_request) => self.xet.answer(request, parsed_request).await,

@@ -33,6 +33,7 @@ pub(crate) struct Tokens {
 struct AccessRules {
     tokens: Vec<Token>,
     private_paths: PathPrefixes,
+    settings: AccessSettings,
 }
 
 /// An access token and its rights. Presented tokens are matched against its SHA-256 digest.
@@ -99,6 +100,11 @@ impl Tokens {
         }
         self.has_private_paths.store(new_rules.has_private_paths(), Ordering::Relaxed);
         *current_rules = new_rules;
+    }
+
+    /// The settings that are in force.
+    pub(crate) fn settings(&self) -> AccessSettings {
+        self.rules.read().settings.clone()
     }
 
     /// Whether the node has any tokens.
@@ -234,7 +240,11 @@ impl AccessRules {
             });
             secrets.map(move |secret| Token::new(secret, token))
         });
-        Self { tokens: tokens.collect(), private_paths: PathPrefixes::new(private) }
+        Self {
+            tokens: tokens.collect(),
+            private_paths: PathPrefixes::new(private),
+            settings: settings.clone(),
+        }
     }
 
     fn has_private_paths(&self) -> bool {

@@ -24,6 +24,7 @@ use crate::certificate::ServedCertificate;
 use crate::config::groups::{
     ConnectionLimits, ListenerSettings, RequestSettings, RoutingSettings, Settings,
 };
+use crate::config::readers::stricter_mirrors;
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, ThreadCounters};
 use crate::deliveries::LingeringSockets;
@@ -182,14 +183,16 @@ impl NodeState {
     }
 
     fn apply_routes(&self) {
-        let (routes, tls) = &*self.configured_routes.lock();
-        let mut routes = routes.clone();
+        let (configured, tls) = &*self.configured_routes.lock();
+        let mut routes = configured.clone();
         let has_origins = routes.iter().any(|route| !route.origins.is_empty());
         if !has_origins && self.proxy.get().is_none() {
             return;
         }
-        // A guess passes no check of tokens, so it could fetch what its client may not ask for.
+        let access = self.tokens.settings();
         for route in &mut routes {
+            route.stricter_mirrors = stricter_mirrors(route, configured, &access);
+            // A guess passes no check of tokens, so it could fetch what its client may not ask for.
             if let Some(mirror) = &mut route.mirror {
                 mirror.fetch_ahead &= !self.tokens.has_mixed_rights(&route.path);
             }

@@ -203,12 +203,27 @@ impl<'a> Inventory<'a> {
             )?;
             for (repository, mut versions) in chunk.iter().zip(version_lists) {
                 for artifact in &mut versions {
+                    self.move_to_serving_route(artifact);
                     if !artifact.absent_keys.is_empty() || self.holdings.is_reported(artifact) {
                         self.try_as_client(artifact);
                     }
                 }
                 visit(repository, versions);
             }
+        }
+    }
+
+    /// The keys of an origin are attributed to its first mirror, which may not serve an own version. A backup that named that mirror
+    /// would publish the version there.
+    fn move_to_serving_route(&self, artifact: &mut Artifact) {
+        let is_hidden =
+            |record: &&ArtifactRecord| record.is_own && !artifact.route.shows_own(record);
+        let Some(record) = artifact.records.iter().find(is_hidden) else { return };
+        let mut routes = self.caches.local.routes().iter();
+        if let Some(route) = routes
+            .find(|route| route.shares_records_with(&artifact.route) && route.shows_own(record))
+        {
+            artifact.route = route.clone();
         }
     }
 

@@ -139,6 +139,13 @@ impl MirrorService {
     pub(crate) async fn is_stored_for_all(self: &Arc<Self>, client_request: &ProxyRequest) -> bool {
         let reader = self.bucket_reader(client_request);
         let Some(path) = requested_path(reader) else { return false };
+        // The entries of an own model are also in the cache of a route that does not serve it.
+        if !client_request.route.neighbours.stricter.is_empty()
+            && self.is_about_own_name(client_request).await
+        {
+            let answer = self.answer_own_name(client_request, None, StepSource::Cache).await;
+            return answer.is_ok_and(|response| response.head.status().is_success());
+        }
         client_request.route.refusal(&client_request.original.path_and_query, false).is_none()
             && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
     }

@@ -21,6 +21,7 @@ mod mirror;
 mod name_pattern;
 mod name_rules;
 mod names;
+mod neighbours;
 mod owners;
 mod pattern;
 mod place_rules;
@@ -66,6 +67,7 @@ pub use name_pattern::NamePattern;
 pub use name_rules::{AgeLimit, MinAge, NameRules};
 pub use names::RouteId;
 use names::RouteNames;
+use neighbours::Neighbours;
 pub use owners::{KeyRoute, KeyRouteResolver, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
@@ -133,6 +135,7 @@ pub struct Route {
     /// The origin and path that a mirror had before a configuration change. The mirror still builds its cache keys from them, so that it
     /// finds the responses cached before the change.
     inherited_keys: Option<MirrorKeys>,
+    pub(crate) neighbours: Neighbours,
     /// The servers that clients were sent to directly, bypassing the node. Recorded so that each causes only one warning.
     warned_servers: parking_lot::Mutex<Vec<String>>,
     /// What the route has learned about whether its origin is another Straightway mirror.
@@ -188,9 +191,13 @@ impl Routes {
             if !route.settings.origins.is_empty() {
                 route.id = names.id(&route.name);
             }
-            Arc::new(route)
+            route
         };
-        let all: Vec<Arc<Route>> = routes.into_iter().map(assign_ids).collect();
+        let routes: Vec<Route> = routes.into_iter().map(assign_ids).collect();
+        let neighbours: Vec<_> =
+            routes.iter().map(|route| Neighbours::of(route, &routes)).collect();
+        let complete = |(route, neighbours)| Arc::new(Route { neighbours, ..route });
+        let all: Vec<Arc<Route>> = routes.into_iter().zip(neighbours).map(complete).collect();
         let prefix_len = |route: &Arc<Route>| match route.settings.pattern {
             Some(_) => usize::MAX,
             None => route.settings.path.len(),
@@ -307,6 +314,7 @@ impl Route {
             origin_bases,
             key_prefix,
             inherited_keys: None,
+            neighbours: Neighbours::default(),
             warned_servers: parking_lot::Mutex::default(),
             probe_state: parking_lot::Mutex::default(),
             bucket_key: AccessKeyCache::default(),

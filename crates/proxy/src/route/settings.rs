@@ -101,6 +101,9 @@ pub struct RouteSettings {
     /// The settings for signing requests, if the route's origins are S3 buckets.
     #[doc(hidden)]
     pub bucket: Option<BucketSettings>,
+    /// The positions of the mirrors, among all routes, that some clients of this route may not read. The node fills it in.
+    #[doc(hidden)]
+    pub stricter_mirrors: Vec<usize>,
 }
 
 /// Settings for signing a route's requests to its S3 buckets.
@@ -458,6 +461,7 @@ impl RouteSettings {
             fill_connections: None,
             allow_clients: None,
             bucket: None,
+            stricter_mirrors: Vec::new(),
             next_origin: FailoverPolicy { after_failure: true, after_not_found: false },
         }
     }

@@ -1,7 +1,9 @@
 //! Warns about valid settings that do not have the effect that their author expects.
 use percent_encoding::percent_decode_str;
+use straightway_mirrors::record::ArtifactShape;
 
 use super::groups::Settings;
+use super::readers::stricter_mirrors;
 use super::settings::RouteSettings;
 
 /// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit it, because setting `ttl` on a route
@@ -19,7 +21,36 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
         let intended = intended_prefix(prefix, &settings.live.routing.routes).filter(|path| !is_private(path))?;
         Some(("private", format!("private has {prefix:?}, which is in no mirror, and leaves {intended:?} open; add that path if you mean it")))
     });
-    own_object_warnings(settings).into_iter().chain(slips).collect()
+    own_object_warnings(settings)
+        .into_iter()
+        .chain(slips)
+        .chain(shared_origin_warnings(settings))
+        .collect()
+}
+
+/// Warns about each route that reads the cache of a mirror with fewer readers.
+fn shared_origin_warnings(settings: &Settings) -> Vec<(&'static str, String)> {
+    let routes = &settings.live.routing.routes;
+    let name_of = |route: &RouteSettings| {
+        route.host.as_ref().map(ToString::to_string).unwrap_or_default()
+            + route.path.as_str().max("/")
+    };
+    let mut warnings = Vec::new();
+    for route in routes.iter().filter(|route| route.cache) {
+        for position in stricter_mirrors(route, routes, &settings.live.access) {
+            let stricter = &routes[position];
+            let Some(mirror) = &stricter.mirror else { continue };
+            let has_own_names = mirror.rules.as_ref().is_some_and(|rules| !rules.own.is_empty());
+            if ArtifactShape::of(mirror.preset).is_some()
+                && (has_own_names || stricter.credentials.is_none())
+                && route.shares_origin_with(stricter)
+            {
+                let [open, stricter] = [route, stricter].map(name_of);
+                warnings.push(("private", format!("the route {open:?} has the origin of {stricter:?}, which not all of its clients may read, so it serves no own version that was published there. It still shares the other stored files; to avoid that, give both routes the same readers")));
+            }
+        }
+    }
+    warnings
 }
 
 /// Corrects a decoded `prefix` that misspells a mirror's path, or has the mirror's kind in its place. Only near misses count, because a

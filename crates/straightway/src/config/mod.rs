@@ -23,6 +23,7 @@ pub(crate) mod named_files;
 pub mod options;
 pub(crate) mod outline;
 pub(crate) mod pem;
+pub(crate) mod readers;
 pub(crate) mod secret_text;
 pub mod settings;
 pub(crate) mod sources;

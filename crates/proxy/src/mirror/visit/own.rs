@@ -28,8 +28,7 @@ use crate::request::ProxyRequest;
 use crate::route::{MirrorRouting, Route, spelling};
 use crate::upstream::{OriginError, RequestBody};
 
-const UNPUBLISHED_MESSAGE: &str =
-    "own_names reserves this name, so the service is not asked, and nothing is published under it";
+const UNPUBLISHED_MESSAGE: &str = "own_names reserves this name, so the service is not asked, and nothing is published under it at this route";
 const NOT_FOUND_MESSAGE: &str = "this is an own name, and has no such version or file";
 const READ_ONLY_MESSAGE: &str = "this is an own name, which the service must not get; change it with straightway import, tag or rm";
 /// The `Cache-Control` value for responses that the next import may change.
@@ -66,16 +65,43 @@ impl MirrorService {
     }
 
     pub(in crate::mirror) async fn is_own_name(&self, route: &Route, repository: String) -> bool {
+        let is_reserved_nearby =
+            route.neighbours.stricter.iter().any(|mirror| mirror.reserves(&repository));
         route.reserves(&repository)
             || match self.ownership(route, repository).await {
                 Ownership::Own => true,
                 Ownership::Service => false,
                 // Only a model can be published without a reservation.
-                Ownership::Unknown => route.preset().is_some_and(Preset::is_hub),
+                Ownership::Unknown => {
+                    route.preset().is_some_and(Preset::is_hub) || is_reserved_nearby
+                }
             }
     }
 
-    async fn ownership(&self, route: &Route, repository: String) -> Ownership {
+    /// Whether `request` could find an own file of a stricter mirror in the cache, at a route that does not have that mirror's records.
+    pub(crate) async fn reaches_own_file_of_other(&self, request: &ProxyRequest) -> bool {
+        let route = &request.route;
+        for mirror in &route.neighbours.stricter {
+            if route.shares_records_with(mirror) {
+                continue;
+            }
+            for name in mirror.repositories_of_key(request.key()) {
+                let is_reserved = mirror.reserves(&name);
+                match self.ownership(mirror, name).await {
+                    Ownership::Own => return true,
+                    Ownership::Unknown if is_reserved => return true,
+                    Ownership::Unknown | Ownership::Service => {}
+                }
+            }
+        }
+        false
+    }
+
+    pub(in crate::mirror) async fn ownership(
+        &self,
+        route: &Route,
+        repository: String,
+    ) -> Ownership {
         match route.preset().zip(self.cache.record_source()) {
             Some((kind, source)) if source.may_have_own_names() => {
                 let name = ArtifactName { kind, repository, version: None, is_beginning: false };
@@ -133,7 +159,7 @@ impl<'a> OwnVisit<'a> {
         as_client(self.reader.client_request, "").path
     }
 
-    /// Returns `records` if they have an own version. Fails if the node cannot tell, because clients remember a 404, or turn to another
+    /// Returns `records` if they have an own version for this route. Fails if the node cannot tell, because clients remember a 404, or turn to another
     /// index.
     async fn if_published(
         &self,
@@ -142,6 +168,9 @@ impl<'a> OwnVisit<'a> {
         let records = records.ok_or(OriginError::OwnName)?;
         if !own_versions(&records).is_empty() {
             return Ok(Some(records));
+        }
+        if records.all().iter().any(|record| record.artifact.is_own) {
+            return Ok(None);
         }
         let route = &self.reader.client_request.route;
         match self.reader.mirrors.ownership(route, records.name.repository).await {
@@ -194,9 +223,11 @@ impl<'a> OwnVisit<'a> {
     }
 }
 
+/// The own versions that this route may serve.
 fn own_versions<'a>(records: &'a RecordReader<'_>) -> Vec<&'a StoredRecord> {
     let mut versions = records.all();
-    versions.retain(|record| record.artifact.is_own);
+    let route = &records.reader.client_request.route;
+    versions.retain(|record| record.artifact.is_own && route.shows_own(&record.artifact));
     versions
 }
 

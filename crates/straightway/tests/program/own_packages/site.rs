@@ -55,6 +55,13 @@ impl Site {
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 
+    /// Changes the settings, and returns what `reload` prints.
+    pub(super) fn edit_settings(&self, edit: impl FnOnce(&str) -> String) -> String {
+        let file = self.folder.path().join("straightway.toml");
+        fs::write(&file, edit(&fs::read_to_string(&file).unwrap())).unwrap();
+        self.run(&["reload"]).unwrap()
+    }
+
     pub(super) fn get(&self, path: &str) -> Answer {
         self.node.client().get(path).unwrap()
     }

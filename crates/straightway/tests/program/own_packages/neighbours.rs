@@ -1,0 +1,118 @@
+//! A route does not serve the own versions of a mirror with the same origin and fewer readers.
+use std::fs;
+
+use straightway_testing::http::Client;
+
+use super::archives::{tarball, wheel};
+use super::site::{Site, TOKENS};
+use crate::support::pattern;
+
+const TARBALL: &str = "@acme/ui/-/ui-1.0.0.tgz";
+const WHEEL: &str = "packages/acme_tools-1.0-py3-none-any.whl";
+const WEIGHTS: &str = "acme/model/resolve/main/weights";
+
+/// Gives the site a private mirror of each kind, with `before` and `after` around them. `URL` stands for the service.
+fn configure(site: &Site, before: &str, after: &str) -> String {
+    let tokens = TOKENS.replace("'/secret/'", "['/pypi/', '/npm/', '/huggingface/']");
+    let settings = format!(
+        "{tokens}{before}
+        [[route]]\nmirror = 'pypi'\norigin = 'URL/python/simple/'\nown_names = ['acme-*']
+        [[route]]\nmirror = 'npm'\norigin = 'URL/node/'\nown_names = ['@acme/*']
+        [[route]]\nmirror = 'huggingface'\norigin = 'URL/hub/'\n{after}"
+    );
+    site.edit_settings(|_| settings.replace("URL", &site.service.url()))
+}
+
+fn import(site: &Site, (name, bytes): (String, Vec<u8>), flags: &[&str]) {
+    fs::write(site.folder.path().join(&name), bytes).unwrap();
+    site.run(&[&["import", &name], flags].concat()).unwrap();
+}
+
+fn import_model(site: &Site, content: &[u8]) {
+    fs::create_dir_all(site.folder.path().join("model")).unwrap();
+    fs::write(site.folder.path().join("model/weights"), content).unwrap();
+    site.run(&["import", "model", "--as", "huggingface:acme/model", "--keep", "forever"]).unwrap();
+}
+
+fn status(site: &Site, method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {
+    site.node.client().request(method, path, headers, None).unwrap().status
+}
+
+#[test]
+fn an_open_route_serves_nothing_that_was_published_at_a_private_one() {
+    let open = "
+        [[route]]\nmirror = 'pypi'\npath = '/open/pypi/'\norigin = 'URL/python/simple/'
+        [[route]]\nmirror = 'npm'\npath = '/open/npm/'\norigin = 'URL/node/'
+        [[route]]\nmirror = 'huggingface'\npath = '/open/huggingface/'\norigin = 'URL/hub/'
+        [[route]]\nmirror = 'npm'\npath = '/above/'\norigin = 'URL'
+        [[route]]\npath = '/raw/'\norigin = 'URL/'\n";
+    let site = Site::start(TOKENS);
+    assert!(!configure(&site, "", "").contains("has the origin of"));
+    import(&site, tarball("@acme/ui", "1.0.0", b""), &[]);
+    import(&site, wheel("acme-tools", "1.0", "py3-none-any", b""), &[]);
+    import_model(&site, &pattern(1, 1000));
+    for (before, after) in [("", open), (open, "")] {
+        let warning = r#""/open/npm/" has the origin of "/npm/""#;
+        assert!(configure(&site, before, after).contains(warning));
+        assert!(site.run(&["check"]).unwrap().contains(warning));
+        for path in [
+            &format!("/npm/{TARBALL}"),
+            "/npm/@acme%2fui",
+            "/npm/@acme/ui/1.0.0",
+            &format!("/pypi/{WHEEL}"),
+            "/pypi/simple/acme-tools/",
+            &format!("/huggingface/{WEIGHTS}"),
+            "/huggingface/api/models/acme/model",
+            "/huggingface/api/models/acme/model/tree/main",
+            "/huggingface/api/models/acme/model/auth-check",
+        ] {
+            assert_eq!(status(&site, "GET", path, &[("authorization", "Bearer reader")]), 200);
+            for (method, headers) in
+                [("GET", &[][..]), ("HEAD", &[]), ("GET", &[("range", "bytes=0-9")])]
+            {
+                assert_eq!(status(&site, method, &format!("/open{path}"), headers), 404, "{path}");
+            }
+        }
+        for path in [
+            format!("/raw/node/{TARBALL}"),
+            format!("/raw/python/{WHEEL}"),
+            format!("/above/node/{TARBALL}"),
+        ] {
+            assert_eq!(site.get(&path).status, 404, "{path}");
+        }
+        site.run(&["export", "--kept", "-o", "backup.tar"]).unwrap();
+        site.run(&["import", "backup.tar"]).unwrap();
+        for path in [format!("/open/npm/{TARBALL}"), format!("/open/huggingface/{WEIGHTS}")] {
+            assert_eq!(site.get(&path).status, 404, "the backup has opened {path}");
+        }
+    }
+    assert_eq!(site.service.count(|asked| asked.target.contains("acme")), 0);
+    site.get("/open/npm/public");
+    assert_eq!(site.service.asked("/node/public").len(), 1);
+}
+
+#[test]
+fn each_version_has_the_readers_of_its_own_route() {
+    let site = Site::start(TOKENS);
+    let route = |host: &str, more: &str| {
+        format!(
+            "[[route]]\nmirror = 'pypi'\nhost = '{host}'\norigin = '{}'\nown_names = ['acme-*']\n{more}\n",
+            site.service.url()
+        )
+    };
+    let open = route("open.example", "");
+    let closed = route("127.0.0.1", "allow_clients = ['127.0.0.1']");
+    let version = |version| wheel("acme-tools", version, "py3-none-any", b"");
+    site.edit_settings(|_| format!("{TOKENS}{open}"));
+    import(&site, version("1.0"), &["--route", "open.example/pypi/"]);
+    site.edit_settings(|_| format!("{TOKENS}{open}{closed}"));
+    import(&site, version("2.0"), &[]);
+    let mut client = Client::connect(site.node.data).unwrap();
+    for (host, expected) in [("127.0.0.1", [true, true]), ("open.example", [true, false])] {
+        let mut get = |path: &str| client.get(&format!("http://{host}/pypi/{path}")).unwrap();
+        let page = get("simple/acme-tools/");
+        let files = ["1.0", "2.0"].map(|version| WHEEL.replace("1.0", version));
+        assert_eq!(files.clone().map(|file| page.text().contains(&file)), expected, "{host}");
+        assert_eq!(files.map(|file| get(&file).status == 200), expected, "{host}");
+    }
+}
