@@ -23,10 +23,12 @@ pub enum Algorithm {
     GitSha256,
     /// BLAKE2b with 256 bits.
     Blake2b256,
+    /// A hub's Xet hash. The node cannot compute it, so it identifies a file only within the repository that states it.
+    Xet,
 }
 
 /// Each algorithm with its name and its digest length in bytes.
-const ALGORITHMS: [(Algorithm, &str, usize); 7] = [
+const ALGORITHMS: [(Algorithm, &str, usize); 8] = [
     (Algorithm::Sha256, "sha256", 32),
     (Algorithm::Sha512, "sha512", 64),
     (Algorithm::Sha1, "sha1", 20),
@@ -34,6 +36,7 @@ const ALGORITHMS: [(Algorithm, &str, usize); 7] = [
     (Algorithm::GitSha1, "git-sha1", 20),
     (Algorithm::GitSha256, "git-sha256", 32),
     (Algorithm::Blake2b256, "blake2b-256", 32),
+    (Algorithm::Xet, "xet", 32),
 ];
 
 impl Algorithm {
@@ -91,6 +94,11 @@ impl Digest {
         self.algorithm
     }
 
+    /// Whether bytes can be checked against the digest.
+    pub fn is_verifiable(&self) -> bool {
+        self.algorithm != Algorithm::Xet
+    }
+
     /// Makes the digest mandatory by converting an advisory [`Algorithm::UploadedSha1`] to [`Algorithm::Sha1`]. Other digests are
     /// unchanged.
     #[must_use]
@@ -105,7 +113,7 @@ impl Digest {
     }
 
     /// Creates a hasher that verifies a body of `len` bytes against this digest. Returns `None` if `len` is unknown and the algorithm is
-    /// one of Git, which hashes the length first.
+    /// one of Git, which hashes the length first, and for a digest that is not verifiable.
     pub fn hasher(&self, len: Option<u64>) -> Option<Hasher> {
         let state = match self.algorithm {
             Algorithm::Sha256 => HasherState::Sha2(Sha2(Context::new(&SHA256))),
@@ -122,8 +130,9 @@ impl Digest {
             Algorithm::Blake2b256 => {
                 HasherState::Blake2b256(blake2b_simd::Params::new().hash_length(32).to_state())
             }
+            Algorithm::Xet => return None,
         };
-        Some(Hasher { expected: self.clone(), state, hashed_bytes: 0 })
+        Some(Hasher { expected: Expectation::Digest(self.clone()), state, hashed_bytes: 0 })
     }
 }
 
@@ -147,9 +156,16 @@ impl FromStr for Digest {
 /// Checks bytes against a [`Digest`].
 #[derive(Debug, Clone)]
 pub struct Hasher {
-    expected: Digest,
+    expected: Expectation,
     state: HasherState,
     hashed_bytes: u64,
+}
+
+#[derive(Debug, Clone)]
+enum Expectation {
+    Digest(Digest),
+    /// Only the length can be checked, if it is known.
+    Length(Option<u64>),
 }
 
 #[derive(Debug, Clone)]
@@ -170,6 +186,17 @@ impl fmt::Debug for Sha2 {
 }
 
 impl Hasher {
+    /// Creates a hasher for a file of `len` bytes that has no verifiable digest. It checks the length, and computes the SHA-256.
+    pub fn for_length(len: Option<u64>) -> Self {
+        let state = HasherState::Sha2(Sha2(Context::new(&SHA256)));
+        Self { expected: Expectation::Length(len), state, hashed_bytes: 0 }
+    }
+
+    /// The SHA-256 of the bytes so far, if the hasher is from [`Self::for_length`].
+    pub fn computed_digest(&self) -> Option<Digest> {
+        matches!(self.expected, Expectation::Length(_)).then(|| self.actual())
+    }
+
     /// Hashes the next chunk of input.
     pub fn update(&mut self, bytes: &[u8]) {
         self.hashed_bytes += bytes.len() as u64;
@@ -187,12 +214,15 @@ impl Hasher {
 
     /// Whether the bytes hashed so far match the expected digest.
     pub fn matches(&self) -> bool {
-        self.actual() == self.expected
+        match &self.expected {
+            Expectation::Digest(digest) => self.actual() == *digest,
+            Expectation::Length(len) => len.is_none_or(|len| len == self.hashed_bytes),
+        }
     }
 
     /// Whether a digest mismatch is an error. False for a SHA-1 uploaded by the publisher, which may itself be wrong.
     pub fn is_mandatory(&self) -> bool {
-        self.expected.algorithm != Algorithm::UploadedSha1
+        self.algorithm() != Algorithm::UploadedSha1
     }
 
     /// The digest of the bytes so far.
@@ -202,7 +232,14 @@ impl Hasher {
             HasherState::Sha1(state) => state.finalize()[..].into(),
             HasherState::Blake2b256(state) => state.finalize().as_bytes().into(),
         };
-        Digest { algorithm: self.expected.algorithm, bytes }
+        Digest { algorithm: self.algorithm(), bytes }
+    }
+
+    fn algorithm(&self) -> Algorithm {
+        match &self.expected {
+            Expectation::Digest(digest) => digest.algorithm,
+            Expectation::Length(_) => Algorithm::Sha256,
+        }
     }
 }
 

@@ -46,7 +46,7 @@ pub use document::{
 };
 pub use hub::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
-    SortedFiles, TableRow, raw_pointer, raw_to_resolve_path,
+    SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,
 };
 pub use hub_path::is_commit;
 pub use index_table::{IndexFormat, IndexReader, IndexTable};

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use http::header::{IF_MATCH, LINK};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use straightway_mirrors::{
-    Algorithm, Digest, FreshnessClass, HubRepository, HubRequest, StorageForm,
+    Algorithm, Digest, FreshnessClass, HubQuery, HubRepository, HubRequest, StorageForm,
 };
 use thiserror::Error;
 
@@ -147,12 +147,19 @@ impl KeepablePath {
         let lookups = preset.lookups(&location.path, &spelling::path(self.uri.path()));
         let index_paths = lookups.into_iter().map(|lookup| lookup.path);
         let digest = content.digest.as_ref().and_then(|digest| digest.parse::<Digest>().ok());
-        let mut paths =
-            Vec::from_iter(digest.and_then(|digest| preset.lasting_path(&location.path, &digest)));
+        let mut paths = Vec::from_iter(
+            digest.as_ref().and_then(|digest| preset.lasting_path(&location.path, digest)),
+        );
         if let Some(hub_request) = HubRequest::of(preset, location) {
             paths.extend(hub_request.repository.pointer_paths(&hub_request.revision));
             let commit = hub_request.commit().or(content.commit.as_deref());
             paths.extend(commit.map(|commit| hub_request.repository.list_path(commit)));
+            // The body of a file with only a Xet hash is stored under its commit.
+            if let (Some(commit), HubQuery::File(file)) = (commit, &hub_request.question)
+                && digest.as_ref().is_some_and(|digest| !digest.is_verifiable())
+            {
+                paths.push(format!("{}{commit}/{file}", hub_request.repository.files_path()));
+            }
         }
         paths.extend(next_page(located, content));
         let on_host = |path: String| match &location.host {

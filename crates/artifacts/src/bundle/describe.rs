@@ -338,15 +338,18 @@ impl ArtifactReader {
             return Ok((RecordedFile { is_omitted, ..record(len, digest) }, None));
         }
         let mut source = SourceFile::from_file(site, file);
-        let (len, digests) =
-            if let Some(sha256) = origin_digest.filter(|_| algorithm == Algorithm::Sha256) {
+        let (len, digests) = match origin_digest {
+            Some(sha256) if algorithm == Algorithm::Sha256 => {
                 let (len, _) = Box::pin(source.open(&self.holders)).await?;
                 (len, vec![sha256])
-            } else {
-                let reading = self.read(&source, &[Algorithm::Sha256, algorithm], None).await?;
+            }
+            origin_digest => {
+                let mut reading = self.read(&source, &[Algorithm::Sha256, algorithm], None).await?;
                 source.checksum = reading.checksum;
+                reading.digests.extend(origin_digest.filter(|digest| !digest.is_verifiable()));
                 (reading.len, reading.digests)
-            };
+            }
+        };
         let digest_by = |algorithm| {
             let digest = digests.iter().find(|digest| digest.algorithm() == algorithm);
             digest.cloned().ok_or_else(|| source.unreadable_error())

@@ -40,7 +40,7 @@ pub(crate) struct BundleRepair<'a> {
     records: Vec<RecordWithMirror>,
     lost_names: Vec<LostName>,
     /// The files that the bundle lists, by each of their digests. One that it does not contain has no `blob`.
-    offers: HashMap<Digest, RecordedFile>,
+    offers: HashMap<OfferKey, RecordedFile>,
     /// The keys that have been read back, because versions share files.
     checked_keys: HashSet<Text>,
     /// The owner of the holds that an import of this bundle has made.
@@ -48,6 +48,9 @@ pub(crate) struct BundleRepair<'a> {
     store: BundleStore,
     input: BundleInput<'a>,
 }
+
+/// A file's digest. One that is not verifiable holds only within its repository, because any other could state it for other bytes.
+type OfferKey = (Digest, Option<String>);
 
 /// A name entry to store, with its file and its further headers.
 type LostName = (ImportDestination, RecordedFile, Vec<(&'static str, String)>);
@@ -69,7 +72,7 @@ impl<'a> BundleRepair<'a> {
         let mut offers = HashMap::new();
         for (site, record) in find_sites(proxy, operator, contents.artifacts)? {
             mirrors.insert(repository_of(&site, &record).mirror, site);
-            add_offers(&mut offers, record.files, &omitted_blobs);
+            add_offers(&mut offers, record, &omitted_blobs);
         }
         let mut repair = Self {
             report: ImportReport::default(),
@@ -195,7 +198,10 @@ impl<'a> BundleRepair<'a> {
         let entries: HashMap<_, _> = item.files().map(|entry| (&*entry.key, entry)).collect();
         let mut offered = Vec::new();
         for file in record.chosen_files() {
-            let Some(offer) = self.offers.get(&file.digest) else { continue };
+            let Some(offer) = self.offers.get(&offer_key(&record.repository, file.digest.clone()))
+            else {
+                continue;
+            };
             let file = RecordedFile {
                 blob: offer.blob.clone(),
                 media_type: offer.media_type,
@@ -238,20 +244,26 @@ impl<'a> BundleRepair<'a> {
 }
 
 fn add_offers(
-    offers: &mut HashMap<Digest, RecordedFile>,
-    files: Vec<RecordedFile>,
+    offers: &mut HashMap<OfferKey, RecordedFile>,
+    record: ArtifactRecord,
     omitted_blobs: &HashSet<String>,
 ) {
-    for mut file in files {
+    for mut file in record.files {
         let blob_digest =
             file.blob.clone().and_then(|hex| BundleBlob { hex, len: file.size }.digest());
         file.blob.take_if(|hex| omitted_blobs.contains(hex));
         for digest in blob_digest.into_iter().chain([file.digest.clone()]) {
-            if offers.get(&digest).is_none_or(|offer| offer.blob.is_none()) {
-                offers.insert(digest, file.clone());
+            let key = offer_key(&record.repository, digest);
+            if offers.get(&key).is_none_or(|offer| offer.blob.is_none()) {
+                offers.insert(key, file.clone());
             }
         }
     }
+}
+
+fn offer_key(repository: &str, digest: Digest) -> OfferKey {
+    let repository = (!digest.is_verifiable()).then(|| repository.to_ascii_lowercase());
+    (digest, repository)
 }
 
 fn kept_versions(keeps: &Keeps, mirror: MirrorId) -> Vec<ItemId> {

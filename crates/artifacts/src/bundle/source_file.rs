@@ -84,6 +84,7 @@ impl SourceFile {
         };
         let mut unknown: Vec<_> = algorithms.iter().copied().map(Digest::zero).collect();
         unknown.dedup();
+        unknown.retain(Digest::is_verifiable);
         unknown
             .retain(|digest| digests.iter().all(|known| known.algorithm() != digest.algorithm()));
         let mut hasher = (!unknown.is_empty()).then(|| BodyHasher::new(&unknown, len));

@@ -7,9 +7,9 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
+use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::{BundleBlob, BundleError, ImportMode, ReusedBlob};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
-use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::transfer::{
     EntrySelector, HolderCall, HolderClient, TransferError, TransferMirror, TransferStream,
     file_headers,
@@ -225,6 +225,9 @@ impl BundleStore {
                 None => bytes,
             };
             let mut headers = self.headers(&request, digest, blob.len);
+            if !digest.is_verifiable() {
+                TransferMirror::note_computed_digest(&mut headers, &blob_digest);
+            }
             if !request.is_for_shared_body() {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
@@ -408,10 +411,10 @@ fn body_destinations(
             if kind.rules().name_fields(artifact, file).is_none() {
                 continue;
             }
-            // Also store the file under `main`, because a file without a SHA-256 is found only under the path that a client requests.
+            // Also store the file under `main`, because a file in Git is found only under the path that a client requests.
             let branch = straightway_mirrors::HubRequest::MAIN;
             if kind.shape() == ArtifactShape::Model
-                && file.digest.algorithm() != Algorithm::Sha256
+                && file.digest.algorithm().is_git()
                 && artifact.tags.contains(branch)
             {
                 let branch_record =

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{File, FileRole, Text};
+use straightway_mirrors::Digest;
 use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary};
 use straightway_proxy::{Route, Routes};
 
@@ -92,11 +93,13 @@ pub(crate) async fn resolve(
                         .map(|path| (index, WantedFile { path, ..WantedFile::default() })),
                 );
             }
-            let file =
+            let mut file =
                 wanted_paths[index].ledger_file(&stem, &keepable_path, &wanted_file, &content);
-            resolved_paths[index]
-                .keys_with_bodies
-                .extend(wanted_file.bytes.map(|_| file.key.clone()));
+            if has_body_at_commit(&keepable_path, &wanted_file, &content) {
+                file.bytes = 0;
+            } else if wanted_file.bytes.is_some() {
+                resolved_paths[index].keys_with_bodies.insert(file.key.clone());
+            }
             resolved_paths[index].requested_paths.extend((depth == 0).then_some(keepable_path));
             resolved_paths[index].files.insert(file.key.clone(), file);
             tokio::task::consume_budget().await;
@@ -189,6 +192,17 @@ impl StemContentCache<'_> {
     fn get(&self, stem: &str) -> StemSummary {
         self.by_stem.get(stem).cloned().unwrap_or_default()
     }
+}
+
+/// Whether `path` names a file with only a Xet hash by its branch. The path at its commit then has the body, and counts its bytes.
+fn has_body_at_commit(
+    path: &KeepablePath,
+    wanted_file: &WantedFile,
+    content: &StemSummary,
+) -> bool {
+    let digest = wanted_file.digest.as_ref().or(content.digest.as_ref());
+    let digest = digest.and_then(|digest| digest.parse::<Digest>().ok());
+    path.is_by_branch_or_tag() && digest.is_some_and(|digest| !digest.is_verifiable())
 }
 
 fn is_indivisible(content: &StemSummary) -> bool {

@@ -29,6 +29,8 @@ struct Entry {
     path: String,
     size: Option<u64>,
     lfs: Option<LargeFile>,
+    #[serde(rename = "xetHash", alias = "unusedHash")]
+    xet_hash: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -65,10 +67,14 @@ pub(super) async fn list(
                 encoded_path(&entry.path)
             ))
         };
-        // An LFS file is stored once under its SHA-256, so a `HEAD` request suffices to cache its second path (by branch or tag).
-        let method = if entry.lfs.is_some() { Method::HEAD } else { Method::GET };
-        let digest = entry.lfs.as_ref().and_then(|lfs| lfs.oid.as_ref());
-        let digest = digest.and_then(|oid| Digest::from_hex(Algorithm::Sha256, oid));
+        // A large file is stored once, so a `HEAD` request suffices to cache its second path (by branch or tag).
+        let is_large = entry.lfs.is_some() || entry.xet_hash.is_some();
+        let method = if is_large { Method::HEAD } else { Method::GET };
+        let (algorithm, hex) = match &entry.lfs {
+            Some(lfs) => (Algorithm::Sha256, &lfs.oid),
+            None => (Algorithm::Xet, &entry.xet_hash),
+        };
+        let digest = hex.as_ref().and_then(|hex| Digest::from_hex(algorithm, hex));
         let file = WantedResponse {
             alias: (commit != revision).then(|| ClientRequest { method, ..request_for(&revision) }),
             digest: digest.map(|digest| digest.to_string()),

@@ -54,7 +54,7 @@ pub(super) struct WantedResponse {
     pub(super) len: Option<u64>,
     /// The file's name within the model, if it is a configuration file that may refer to other repositories.
     pub(super) config_file_name: Option<String>,
-    /// The file's digest as `sha256:HEX`. Set only if the node deduplicates the file by digest.
+    /// The file's digest as `sha256:HEX` or `xet:HEX`. Set only if the node stores the file once for all its paths.
     pub(super) digest: Option<String>,
     /// The digests that the lock file allows for this file. Empty if any content is accepted.
     pub(super) allowed_digests: Vec<Digest>,

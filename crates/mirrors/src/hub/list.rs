@@ -286,6 +286,10 @@ impl ListEntry {
                 pointer_size: pointer.len() as u64,
                 others: JsonFields::new(),
             });
+        } else if digest.algorithm() == Algorithm::Xet {
+            // Only the hub knows the pointer that Git stores.
+            entry.oid = "0".repeat(commit.len());
+            entry.xet_hash = Some(oid);
         }
         entry
     }
@@ -317,17 +321,13 @@ impl ListEntry {
             .unwrap_or(self)
     }
 
-    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. An LFS file larger than
+    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. A file larger than
     /// `size_threshold` bytes gets the hub's hash, or its own SHA-256 if the hub gave none. Any other file's hash is moved to a field that
     /// clients ignore. If `size_threshold` is `None`, no file gets `xetHash`.
     pub(crate) fn with_xet_above(mut self, size_threshold: Option<u64>) -> Self {
         let hub_hash = self.xet_hash.take();
-        if let Some(lfs) = self
-            .lfs
-            .as_ref()
-            .filter(|_| size_threshold.is_some_and(|size_threshold| self.size > size_threshold))
-        {
-            self.xet_hash = hub_hash.or_else(|| Some(lfs.oid.clone()));
+        if size_threshold.is_some_and(|size_threshold| self.size > size_threshold) {
+            self.xet_hash = hub_hash.or_else(|| Some(self.lfs.as_ref()?.oid.clone()));
         } else if let Some(hash) = hub_hash {
             self.others.insert(HIDDEN_XET_HASH_FIELD.into(), hash.into());
         }
@@ -347,9 +347,11 @@ impl ListEntry {
     }
 
     fn digest(&self) -> Option<Digest> {
-        match &self.lfs {
-            Some(lfs) => Digest::from_hex(Algorithm::Sha256, &lfs.oid),
-            None => Digest::from_git_id(&self.oid),
+        let hidden_hash = || self.others.get(HIDDEN_XET_HASH_FIELD)?.as_str();
+        match (&self.lfs, self.xet_hash.as_deref().or_else(hidden_hash)) {
+            (Some(lfs), _) => Digest::from_hex(Algorithm::Sha256, &lfs.oid),
+            (None, Some(hash)) => Digest::from_hex(Algorithm::Xet, hash),
+            (None, None) => Digest::from_git_id(&self.oid),
         }
     }
 

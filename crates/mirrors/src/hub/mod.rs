@@ -13,3 +13,4 @@ pub use request::{HubQuery, HubRepository, HubRequest};
 pub use sorted::SortedFiles;
 pub use table::{FileTable, TableRow};
 pub(crate) use tag::{has_linked_size, stated_digest};
+pub use tag::{is_linked_file, list_overrides};

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use super::list::{ListEntry, ListError, ListedFile};
 use super::request::HubQuery;
+use crate::digest::Algorithm;
 use crate::preset::percent_decode;
 
 /// The estimated memory for a row's digest, and the allocator's overhead.
@@ -55,6 +56,12 @@ impl FileTable {
     /// The estimated memory that the table uses.
     pub fn memory_bytes(&self) -> usize {
         self.rows.iter().map(TableRow::memory_bytes).sum()
+    }
+
+    /// Whether any file has a digest by `algorithm`.
+    pub fn has_digest_by(&self, algorithm: Algorithm) -> bool {
+        let mut digests = self.rows.iter().filter_map(|row| row.file.digest.as_ref());
+        digests.any(|digest| digest.algorithm() == algorithm)
     }
 
     /// Finds the file with this decoded path.

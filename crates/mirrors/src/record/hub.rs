@@ -49,7 +49,9 @@ impl KindRules for ModelRules {
     }
 
     fn algorithm(&self, upstream_algorithm: Option<Algorithm>) -> Algorithm {
-        upstream_algorithm.filter(|algorithm| algorithm.is_git()).unwrap_or(Algorithm::Sha256)
+        upstream_algorithm
+            .filter(|algorithm| algorithm.is_git() || *algorithm == Algorithm::Xet)
+            .unwrap_or(Algorithm::Sha256)
     }
 
     fn path_of(&self, model: &ArtifactRecord, file: &RecordedFile) -> String {

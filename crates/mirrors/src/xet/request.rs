@@ -98,11 +98,14 @@ impl XetRevision {
         (is_repository && !name.is_empty()).then(|| Self { repository, name: (*name).to_owned() })
     }
 
-    /// Finds the LFS file with `hash` on a listing `page`, or the first LFS file if `hash` is `None`. Returns the file's download path and
-    /// SHA-256.
+    /// Finds the large file with `hash` on a listing `page`, or the first large file if `hash` is `None`. Returns the file's download
+    /// path, and its SHA-256 or else its Xet hash.
     pub fn find(&self, page: &[u8], hash: Option<&str>) -> Option<(String, String)> {
         serde_json::from_slice::<Vec<XetListEntry>>(page).ok()?.into_iter().find_map(|file| {
-            let oid = file.lfs?.oid;
+            let oid = file
+                .lfs
+                .map(|lfs| lfs.oid)
+                .or_else(|| file.xet_hash.clone().filter(|hash| is_hex(hash, 64)))?;
             let is_match = hash.is_none_or(|hash| {
                 file.xet_hash
                     .iter()

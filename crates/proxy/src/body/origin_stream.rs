@@ -15,7 +15,7 @@ use http_body::Body as _;
 use straightway_arrival::BackgroundHasher;
 use straightway_cache::BodyBuffer;
 use straightway_caching::{Stored, Times};
-use straightway_mirrors::Hasher;
+use straightway_mirrors::{Digest, Hasher};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -57,6 +57,8 @@ pub(crate) struct OriginStream {
     skip_bytes: u64,
     /// The hash of all bytes so far. `None` if no digest is promised, or it has been verified.
     hasher: Option<Box<BackgroundHasher<Hasher>>>,
+    /// The SHA-256 of a body that has no verifiable digest, after its last byte.
+    pub(crate) computed_digest: Option<Box<Digest>>,
     /// Checks the bytes against the sender's checksums. Set if the first response came from a member that has verified
     /// them.
     checksums: Option<Box<ChecksumVerifier>>,
@@ -85,6 +87,7 @@ impl OriginStream {
             progress,
             skip_bytes: 0,
             hasher: None,
+            computed_digest: None,
             checksums: None,
             has_resumed: false,
             spare_hasher: None,
@@ -284,12 +287,12 @@ impl OriginStream {
             // The length is unknown, so peek ahead to learn whether these bytes are the last.
             Box::pin(self.read_or_resume(|body, cx, _| body.poll_peek(cx))).await?;
         }
-        match self.hasher.take_if(|_| self.progress.remaining() == 0) {
-            Some(mut hasher) => self
-                .bodies
-                .verify(&self.request, &hasher.finish().await.map_err(OriginError::broken)?),
-            None => Ok(()),
-        }
+        let Some(mut hasher) = self.hasher.take_if(|_| self.progress.remaining() == 0) else {
+            return Ok(());
+        };
+        let hasher = hasher.finish().await.map_err(OriginError::broken)?;
+        self.computed_digest = hasher.computed_digest().map(Box::new);
+        self.bodies.verify(&self.request, &hasher)
     }
 
     /// Reads from the response by calling `poll` with the number of bytes left. If the response fails or is too slow, continues from a new

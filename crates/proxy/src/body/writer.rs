@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_cache::{BodyBuffer, BodyBufferAllocator, CacheError, Following};
 use straightway_caching::Timestamp;
+use straightway_mirrors::Digest;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
@@ -28,7 +29,7 @@ use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::timed::TimedWriter;
-use crate::store::verified::ChecksumScope;
+use crate::store::verified::{ChecksumScope, store_computed_digest};
 use crate::upstream::OriginError;
 
 /// The interval at which the writer checks whether a body still has readers. Once there are none, the writer unpins the body in the cache.
@@ -178,6 +179,7 @@ impl BodyWriter {
             && fallback.digest().is_some();
         let sink = CacheSink {
             checksum: needs_checksum.then(SliceChecksum::new),
+            computed_digest: None,
             kind: if is_whole { ChecksumScope::Whole } else { ChecksumScope::Slice },
             writer: Some(writer),
             remaining: max_bytes,
@@ -289,6 +291,8 @@ struct ReceivedChunk {
     /// Whether another cluster member vouches for all bytes so far. This means that the member verified the body's digest, and that the
     /// bytes received from it match its checksums.
     is_verified: bool,
+    /// Set in the last chunk of a body that has no verifiable digest.
+    computed_digest: Option<Box<Digest>>,
 }
 
 impl From<ReceivedChunk> for Bytes {
@@ -356,6 +360,7 @@ impl Transfer {
             offset,
             is_full,
             is_verified,
+            computed_digest: stream.computed_digest.take(),
         });
         if is_full {
             self.buffer = self.buffer.take().and_then(BodyBuffer::into_next);
@@ -395,6 +400,7 @@ struct CacheSink<'a> {
     /// The running checksum. Set only for a body with a digest.
     checksum: Option<SliceChecksum>,
     kind: ChecksumScope,
+    computed_digest: Option<Box<Digest>>,
     /// The small memory reservation with which a body of unknown length starts. `None` once the body has a full-size reservation.
     initial_permit: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
@@ -456,6 +462,7 @@ impl Sink<ReceivedChunk> for CacheSink<'_> {
             };
         }
         self.remaining = remaining;
+        self.computed_digest.clone_from(&received.computed_digest);
         self.partial_buffer = received.buffer.clone();
         if let Some(writer) = self.writer.as_mut().filter(|_| received.is_full) {
             writer.write_shared(std::mem::take(&mut self.partial_buffer)).await?;
@@ -473,8 +480,13 @@ impl Sink<ReceivedChunk> for CacheSink<'_> {
             return Err(StoreFailure::Purged);
         }
         let OriginFallback { bodies, request, head, .. } = self.fallback;
+        let policy = request.policy();
+        let head = match &self.computed_digest {
+            Some(digest) => Arc::new(store_computed_digest(&mut writer, policy, head, digest)),
+            None => head.clone(),
+        };
         if let Some(mut checksum) = self.checksum {
-            self.kind.store_checksum(&mut writer, request.policy(), head, checksum.take());
+            self.kind.store_checksum(&mut writer, policy, &head, checksum.take());
         }
         if matches!(self.kind, ChecksumScope::Whole) && bodies.store.is_kept(request.key()) {
             let finishing =

@@ -83,6 +83,9 @@ pub struct StoredResponseInfo {
     pub cache_control: Option<String>,
     /// The digest that the body must have, according to the mirrored service.
     pub digest: Option<String>,
+    /// The commit under which the body is stored, if this is the name entry of a hub's file with only a Xet hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// Set if the body is stored in slices.
     pub slices: Option<SliceCount>,
 }

@@ -3,10 +3,13 @@ use std::ops::Range;
 
 use http::header::{CACHE_CONTROL, ETAG, LAST_MODIFIED};
 use straightway_caching::{LifetimeSource, Stored, Timestamp};
+use straightway_mirrors::HubRequest;
 
 use super::finding::{SliceCount, StoredResponseInfo};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
+use crate::request::mirrored::{
+    DIGEST_HEADER, LENGTH_HEADER, MirrorStep, has_only_xet_hash, parse_header,
+};
 use crate::shared::sharing::CachedResponse;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
@@ -29,6 +32,7 @@ pub(super) fn describe(
         request.mirror_request.as_ref().and_then(|_| parse_header(headers, &LENGTH_HEADER));
     // Take the real age from the stored head, because a soft purge inflates the age of the copy that the lookup returns.
     let stored_freshness = entry.map_or(freshness, |entry| entry.head.freshness());
+    let commit = if has_only_xet_hash(headers) { HubRequest::commit_of(headers) } else { None };
     StoredResponseInfo {
         status: head.status().as_u16(),
         len: declared_len.or(entry.map(StoredResponse::len)),
@@ -41,6 +45,7 @@ pub(super) fn describe(
         last_modified: parse_header(headers, &LAST_MODIFIED),
         cache_control: parse_header(headers, &CACHE_CONTROL),
         digest: request.mirror_request.as_ref().and_then(|_| parse_header(headers, &DIGEST_HEADER)),
+        commit: commit.map(str::to_owned),
         slices: entry.and_then(|entry| count_slices(store, entry, &(0..entry.len()))),
     }
 }

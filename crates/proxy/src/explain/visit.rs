@@ -6,7 +6,7 @@ use http::header::ETAG;
 use http::{Extensions, Response, StatusCode};
 use parking_lot::Mutex;
 use straightway_caching::{CacheStatus, Forward};
-use straightway_mirrors::{Preset, StorageForm};
+use straightway_mirrors::{HubRequest, Preset, StorageForm};
 
 use super::{RequestExplainer, RequestPrediction, StoredResponseInfo};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -144,12 +144,15 @@ fn expected_head(finding: &RequestPrediction) -> Response<()> {
     *head.status_mut() =
         status.and_then(|status| status.try_into().ok()).unwrap_or(StatusCode::NOT_MODIFIED);
     *head.headers_mut() = finding.fields.clone();
-    // Restore the `ETag` and the digest from `stored`, because a prediction from another member carries no headers.
+    // Restore what identifies the body from `stored`, because a prediction from another member carries no headers.
     if let Some(stored) = &finding.stored {
         for (name, value) in [(ETAG, &stored.etag), (DIGEST_HEADER, &stored.digest)] {
             if let Some(value) = value {
                 set_header(head.headers_mut(), name, value.clone());
             }
+        }
+        if let Some(commit) = &stored.commit {
+            HubRequest::set_commit(head.headers_mut(), commit);
         }
     }
     head

@@ -11,6 +11,7 @@ use straightway_mirrors::Digest;
 
 use super::fields::CONTENT_HEADERS;
 use super::keys::{self, select_headers};
+use super::reader::{MirrorReader, NodePath};
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
@@ -50,10 +51,17 @@ pub(super) async fn embed_headers(
     };
     let old_headers = stored.head.headers();
     let has_changed = old_headers.get(ETAG) != new_headers.get(ETAG);
-    let has_body = |name: SharedBodyId| async {
-        let body = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
+    let reader = MirrorReader::for_step(mirrors, request, mirror_request);
+    let [new_path, old_path] =
+        [&*new_headers, old_headers].map(|name| reader.locate_body(&mirror_request.located, name));
+    let has_body = |name: SharedBodyId, other_path: Option<NodePath>| async {
+        let NodePath { path_and_query: path, located } = other_path.unwrap_or_else(|| NodePath {
+            path_and_query: request.original.path_and_query.clone(),
+            located: mirror_request.located.clone(),
+        });
+        let body =
+            MirrorRequest { step: MirrorStep::Body(name), located, ..mirror_request.clone() };
         let headers = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
-        let path = request.original.path_and_query.clone();
         let headers = headers.into_iter().collect();
         let request =
             Arc::new(keys::build_request(mirrors, request, path, body, Method::HEAD, headers));
@@ -67,10 +75,12 @@ pub(super) async fn embed_headers(
     else {
         return;
     };
-    if !has_changed && !old_headers.contains_key(FORMER_VERSION_HEADER) || has_body(name).await {
+    if !has_changed && !old_headers.contains_key(FORMER_VERSION_HEADER)
+        || has_body(name, new_path).await
+    {
         return;
     }
-    if !has_changed || !has_body(old_name).await {
+    if !has_changed || !has_body(old_name, old_path).await {
         return new_headers.extend(select_headers(old_headers, &[FORMER_VERSION_HEADER.as_str()]));
     }
     for (header_name, value) in

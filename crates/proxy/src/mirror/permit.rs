@@ -174,7 +174,7 @@ impl<'a> HubAccess<'a> {
         let digest = answer.first_server_headers().find_map(|headers| {
             HubRequest::commit_of(headers).and(preset?.promised_digest(headers))
         });
-        digest.is_some_and(|digest| digest.algorithm() == Algorithm::Sha256)
+        digest.is_some_and(|digest| !digest.algorithm().is_git())
     }
 
     async fn ask_about_any_large_file(self, commit: &str, client: MirrorReader<'a>) -> Proof {
@@ -245,14 +245,13 @@ pub(super) fn commit_of_name(name: &HeaderMap) -> Option<&str> {
 /// Whether a name entry is that of a file which the hub stores outside Git.
 pub(super) fn is_large_file(name: &HeaderMap) -> bool {
     parse_header::<Digest>(name, &DIGEST_HEADER)
-        .is_some_and(|digest| digest.algorithm() == Algorithm::Sha256)
+        .is_some_and(|digest| matches!(digest.algorithm(), Algorithm::Sha256 | Algorithm::Xet))
 }
 
 /// Only large files have masked digests.
 fn first_large_file(mut files: SortedFiles) -> Option<String> {
     let is_large = |row: &&TableRow| {
-        !row.is_folder
-            && row.file.digest.as_ref().is_none_or(|digest| digest.algorithm() == Algorithm::Sha256)
+        !row.is_folder && row.file.digest.as_ref().is_none_or(|digest| !digest.algorithm().is_git())
     };
     loop {
         if let Some(row) = files.next_batch(|_, _| true)?.iter().find(is_large) {

@@ -16,7 +16,7 @@ use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::accounts::BACKGROUND_HEADER;
-use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, has_only_xet_hash, parse_header};
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{LocatedResource, MirrorRouting};
 
@@ -90,6 +90,19 @@ impl<'a> MirrorReader<'a> {
         let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
         self.locate_anywhere(&path)
             .filter(|node_path| node_path.located.place.host.as_deref() == self.host)
+    }
+
+    /// Returns where the body of the file at `located` with the name entry `name` is stored, if that is under another URL. A file with only
+    /// a Xet hash is no blob, so its branches share the body of its commit. A branch could also move unnoticed during the download.
+    pub(super) fn locate_body(
+        self,
+        located: &LocatedResource,
+        name: &HeaderMap,
+    ) -> Option<NodePath> {
+        if !has_only_xet_hash(name) {
+            return None;
+        }
+        self.locate(&self.client_request.preset()?.versioned_path(&located.place.path, name)?)
     }
 
     /// Resolves `path`, relative to the mirror's route, to a resource on any upstream host. Returns `None` if the mirror does not cache

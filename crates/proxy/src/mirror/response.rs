@@ -14,14 +14,18 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    DIGEST_HEADER, FORMER_VERSION_HEADER, IMPORTED_HEADER, LENGTH_HEADER, VERIFIED_HEADER,
-    WITNESS_HEADER, name_grants_access,
+    COMPUTED_DIGEST_HEADER, DIGEST_HEADER, FORMER_VERSION_HEADER, IMPORTED_HEADER, LENGTH_HEADER,
+    VERIFIED_HEADER, WITNESS_HEADER, has_only_xet_hash, name_grants_access,
 };
 use crate::upstream::quota::restore_refusal;
 
 /// The response headers that are taken from the shared body's cache entry. The other headers come from the per-URL entry that points to the
 /// body.
 const BODY_HEADERS: [&str; 3] = ["content-encoding", "content-length", "content-range"];
+
+/// Response extension that marks a hub's file whose tag is no digest, whatever it looks like.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HasOnlyXetHash;
 
 /// Whether a client may read `body`, a cached file that several URLs can share. The decision is based on `name_entry`, the header-only
 /// cache entry for the client's URL. Always true if `body` is not a 2xx response.
@@ -106,9 +110,13 @@ pub(super) fn finish(
     if !request.is_warming() {
         restore_refusal(&mut response.head);
     }
+    if has_only_xet_hash(response.head.headers()) {
+        response.head.extensions_mut().insert(HasOnlyXetHash);
+    }
     let headers = response.head.headers_mut();
     let node_url = request.node_url();
     for name in [
+        COMPUTED_DIGEST_HEADER,
         DIGEST_HEADER,
         FORMER_VERSION_HEADER,
         IMPORTED_HEADER,

@@ -40,7 +40,8 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, SharedBodyId, name_grants_access,
+    COMPUTED_DIGEST_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, SharedBodyId,
+    name_grants_access,
 };
 use crate::route::{LocatedResource, MirrorRouting};
 use crate::upstream::refusal::{PRESENT_NAME_HEADER, refusal_in};
@@ -288,7 +289,11 @@ impl<'a> MirrorHandler<'a> {
             return Ok(link);
         }
         let mut headers = self.range_and_conditions(&step);
-        headers.extend(select_headers(&self.client_request.headers, &["cache-control"]));
+        let names = [CACHE_CONTROL, COMPUTED_DIGEST_HEADER];
+        headers.extend(select_headers(
+            &self.client_request.headers,
+            &names.each_ref().map(http::HeaderName::as_str),
+        ));
         let mirror_request = MirrorRequest { step, ..self.mirror_request.clone() };
         let mut request = self.step_request(mirror_request, headers);
         request.stripe_role = self.client_request.stripe_role;
@@ -447,6 +452,10 @@ impl<'a> MirrorHandler<'a> {
     /// not cached, or if those headers do not grant access to it.
     async fn stored_body_of(&self, name_headers: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(SharedBodyId::from_headers(name_headers)?);
+        if let Some(path) = self.reader().locate_body(&self.mirror_request.located, name_headers) {
+            let body = self.reader().get_stored(&path, step).await?;
+            return name_grants_access(name_headers, body.head.headers()).then_some(body);
+        }
         let body = self
             .find_stored(MirrorRequest { step, ..self.mirror_request.clone() }, false)
             .await

@@ -12,6 +12,9 @@ use crate::route::LocatedResource;
 
 /// The header with the digest that the origin promises for the body.
 pub(crate) const DIGEST_HEADER: HeaderName = HeaderName::from_static("straightway-digest");
+/// Internal header with the SHA-256 that a body had when it arrived, if its [`DIGEST_HEADER`] is not verifiable. Later checks use it.
+pub(crate) const COMPUTED_DIGEST_HEADER: HeaderName =
+    HeaderName::from_static("straightway-computed-digest");
 /// Internal header with the file's length, on a name entry (a bodiless response that points to a shared body).
 pub(crate) const LENGTH_HEADER: HeaderName = HeaderName::from_static("straightway-length");
 /// Internal header that records a successful digest check.
@@ -251,9 +254,22 @@ impl MirrorStep {
 
 /// Creates a hasher that verifies a whole body against the digest in `headers`. Returns `None` if there is no usable digest.
 pub(crate) fn hasher(headers: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
-    parse_header::<Digest>(headers, &DIGEST_HEADER)?
-        .hasher(len.or_else(|| parse_header(headers, &LENGTH_HEADER)))
-        .map(Box::new)
+    let digest = digest_to_check(headers)?;
+    let stated_len = || parse_header(headers, &LENGTH_HEADER);
+    if !digest.is_verifiable() {
+        return Some(Box::new(Hasher::for_length(stated_len().or(len))));
+    }
+    digest.hasher(len.or_else(stated_len)).map(Box::new)
+}
+
+/// The digest that the body with these `headers` must have.
+pub(crate) fn digest_to_check(headers: &HeaderMap) -> Option<Digest> {
+    parse_header(headers, &COMPUTED_DIGEST_HEADER).or_else(|| parse_header(headers, &DIGEST_HEADER))
+}
+
+/// Whether `headers` are those of a hub's file that has only a Xet hash.
+pub(crate) fn has_only_xet_hash(headers: &HeaderMap) -> bool {
+    headers.get(DIGEST_HEADER).is_some_and(|digest| digest.as_bytes().starts_with(b"xet:"))
 }
 
 /// Sets the header `name` to `text`. Does nothing if `text` is not a valid header value.

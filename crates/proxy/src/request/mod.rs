@@ -302,12 +302,13 @@ impl ProxyRequest {
         self.origin.is_some()
     }
 
-    /// Returns the identifiers of a mirror request's body: its URL and, if known, its digest.
+    /// Returns the identifiers of a mirror request's body: its URL and its digest, if that is verifiable.
     pub(crate) fn body_identifiers(&self) -> impl Iterator<Item = String> {
         self.mirror_request.iter().flat_map(|mirror_request| {
+            let digest = mirror_request.step.digest().filter(|digest| digest.is_verifiable());
             [mirror_request.located.target.key.clone()]
                 .into_iter()
-                .chain(mirror_request.step.digest().map(ToString::to_string))
+                .chain(digest.map(ToString::to_string))
         })
     }
 

@@ -18,7 +18,7 @@ use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
-use crate::request::mirrored::{DIGEST_HEADER, parse_header};
+use crate::request::mirrored::{DIGEST_HEADER, digest_to_check};
 
 /// Maximum number of responses that are replicated for one URL or key prefix. There can be many, because each user may have a separate
 /// cached response.
@@ -40,7 +40,7 @@ pub struct Replica {
     /// Whether the body's slices can be spread across several members, so that no member has to store all of them.
     pub is_divisible: bool,
     pub(super) slices: Option<ReplicaSlices>,
-    /// The body's expected digest, as stated by the upstream service.
+    /// The body's expected digest, as stated by the upstream service or computed when it arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
 }
@@ -206,6 +206,7 @@ impl ResponseStore {
         // A mirror's name entry only points to a body under another key, so its digest does not describe its own body.
         let has_file = entry.head.status() == StatusCode::OK
             && ResponseKey::parse(&entry.object.meta().key).form != KeyForm::Name;
+        let digest = if has_file { digest_to_check(entry.head.headers()) } else { None };
         Some(Replica {
             key: entry.object.meta().key.clone(),
             version: version_of(entry)?,
@@ -217,7 +218,7 @@ impl ResponseStore {
                 len: body.slices.len,
                 held: self.stored_slice_set(&body),
             }),
-            digest: parse_header(entry.head.headers(), &DIGEST_HEADER).filter(|_| has_file),
+            digest: digest.map(|digest| digest.to_string()),
         })
     }
 }

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};
 use straightway_cache::{CacheError, Object};
 use straightway_caching::{Policy, Stored};
+use straightway_mirrors::Digest;
 
 use super::attributes::{self, DecodedAttributes};
 use super::error::StoreError;
@@ -19,7 +20,7 @@ use super::stored_response::SlicedBody;
 use super::timed::TimedWriter;
 use crate::checksums::VerifiedChecksums;
 use crate::logged::LoggedResult as _;
-use crate::request::mirrored::{VERIFIED_HEADER, parse_header};
+use crate::request::mirrored::{COMPUTED_DIGEST_HEADER, VERIFIED_HEADER, parse_header};
 
 /// The header that records a slice's checksum. Each slice is stored with its own copy of the response headers.
 const CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightway-checksum");
@@ -61,6 +62,18 @@ impl ChecksumScope {
     }
 }
 
+/// Stores the SHA-256 with which a whole body has arrived in the headers of its fully written object, and returns those headers.
+pub(crate) fn store_computed_digest(
+    writer: &mut TimedWriter,
+    policy: &Policy,
+    head: &Stored,
+    digest: &Digest,
+) -> Stored {
+    let head = with_computed_digest(policy, head, digest);
+    drop(writer.set_attributes(attributes::encode_response(&head, None)));
+    head
+}
+
 /// Whether `slice` is verified. That is the case if it was already stored when the whole body passed its digest check, or if its checksum
 /// matched a verified copy.
 pub(crate) fn is_slice_verified(body: &SlicedBody, slice: &Object) -> bool {
@@ -74,8 +87,15 @@ pub(crate) fn stored_checksum(slice: &Object) -> Option<u32> {
 }
 
 impl ResponseStore {
-    /// Records in the stored response headers that all slices of `body` stored up to `newest_ms` have passed the digest check.
-    pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
+    /// Records in the stored response headers that all slices of `body` stored up to `newest_ms` have passed the digest check. If
+    /// the body has no verifiable digest, that check has `computed` its SHA-256.
+    pub(crate) async fn note_verified(
+        &self,
+        policy: &Policy,
+        body: &SlicedBody,
+        newest_ms: u64,
+        computed: Option<Digest>,
+    ) {
         let Some(entry) = self
             .head_of(body)
             .await
@@ -84,8 +104,11 @@ impl ResponseStore {
         else {
             return;
         };
-        let verified_head =
+        let mut verified_head =
             rebuild_head(policy, &entry.head, Some((VERIFIED_HEADER, newest_ms.into())));
+        if let Some(digest) = computed {
+            verified_head = with_computed_digest(policy, &verified_head, &digest);
+        }
         self.update_head(&entry, &verified_head).await;
     }
 
@@ -208,6 +231,11 @@ pub(super) fn rebuild_head(
         headers.insert(name, value);
     }
     Stored::restore(policy, head.status(), headers, &head.selecting(), head.times())
+}
+
+fn with_computed_digest(policy: &Policy, head: &Stored, digest: &Digest) -> Stored {
+    let value = digest.to_string().try_into().ok();
+    rebuild_head(policy, head, value.map(|value| (COMPUTED_DIGEST_HEADER, value)))
 }
 
 fn checksum_from_headers(slice: &Object, names: &[HeaderName]) -> Option<u32> {

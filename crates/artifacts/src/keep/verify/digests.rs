@@ -108,7 +108,11 @@ pub(super) async fn compare(
 }
 
 fn hasher_for(sources: &ReplicaSources<'_>) -> Option<Hasher> {
-    sources[0].1.hasher().filter(|_| is_complete(sources))
+    if !is_complete(sources) {
+        return None;
+    }
+    // A computed digest may not have reached every member.
+    sources.iter().find_map(|(_, replica)| replica.hasher())
 }
 
 impl PartReader<'_> {

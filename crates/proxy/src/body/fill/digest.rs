@@ -65,7 +65,8 @@ pub(super) async fn check(
     let verdict = match &hash_result {
         Some((sums, newest_ms)) if sums.0.as_deref().is_none_or(matches_digest) => {
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
-                bodies.store.note_verified(request.policy(), &fill.body, newest_ms).await;
+                let computed = sums.0.as_deref().and_then(Hasher::computed_digest);
+                bodies.store.note_verified(request.policy(), &fill.body, newest_ms, computed).await;
             }
             DigestCheck::Matched(sums.1.finalize())
         }

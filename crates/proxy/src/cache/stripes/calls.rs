@@ -24,6 +24,7 @@ use crate::origin::peers::fetch_cached_from_member;
 use crate::ranges::range_header;
 use crate::redact::redacted;
 use crate::request::ProxyRequest;
+use crate::request::mirrored::{COMPUTED_DIGEST_HEADER, parse_header};
 use crate::request::stripe::{STRIPE_ROLE_HEADER, StripeLayout, StripeRole};
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
@@ -230,7 +231,8 @@ impl HttpCache {
                 }));
             }
             StripeRole::Verified { number, until_ms } if number == body.slices.body_id => {
-                store.note_verified(call.policy(), &body, until_ms).await;
+                let computed = parse_header(&call.headers, &COMPUTED_DIGEST_HEADER);
+                store.note_verified(call.policy(), &body, until_ms, computed).await;
             }
             _ if !body.slices.is_striped => {}
             StripeRole::WrongDigest => store.remove_corrupt(&body).await,

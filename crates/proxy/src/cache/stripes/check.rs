@@ -28,7 +28,7 @@ use crate::body::service::log_checksum_mismatch;
 use crate::checksums::SliceChecksum;
 use crate::logged::LoggedResult as _;
 use crate::request::WARM_HEADER;
-use crate::request::mirrored::DIGEST_HEADER;
+use crate::request::mirrored::{COMPUTED_DIGEST_HEADER, DIGEST_HEADER, set_header};
 use crate::request::stripe::StripeRole;
 use crate::shared::transfer::seam::EarlyStopOffset;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
@@ -258,6 +258,7 @@ impl StripedBodyHasher {
         let sums = self.slice_sums.iter().copied().chain([self.current_sum.take()]).collect();
         progress.send_modify(|state| {
             state.verified_sums = Some(sums);
+            state.computed_digest = self.hasher.computed_digest();
             state.has_unhashed_slice = false;
         });
         Ok(())
@@ -361,7 +362,11 @@ impl DigestCheckTask {
                 }
                 let role =
                     StripeRole::Verified { number: slices.number, until_ms: slices.until_ms };
-                cache.call_members(request, head, role, |candidate| candidate == member).await;
+                let mut call = request.subrequest(Method::GET, request.headers.clone());
+                if let Some(digest) = &self.progress.borrow().computed_digest {
+                    set_header(&mut call.headers, COMPUTED_DIGEST_HEADER, digest.to_string());
+                }
+                cache.call_members(&call, head, role, |candidate| candidate == member).await;
                 is_done &= slices.is_last;
             }
             if is_done {

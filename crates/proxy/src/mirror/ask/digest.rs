@@ -1,11 +1,13 @@
 //! Decides which digest a service's response promises, and whether it proves that the client may read a shared body.
+mod listed;
+
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::header::ETAG;
+use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body::Body as _;
-use straightway_mirrors::{Digest, FreshnessClass, IndexEntry, StorageForm};
+use straightway_mirrors::{Digest, FreshnessClass, HubRequest, IndexEntry, StorageForm};
 
 use super::MirrorFetch;
 use crate::mirror::fields;
@@ -68,10 +70,16 @@ impl MirrorFetch<'_> {
         stored_headers: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
         let MirrorRequest { located, step, .. } = self.mirror_request;
-        let origin_digest = followed
+        let mut origin_digest = followed
             .first_server_headers()
             .find_map(|headers| self.preset.promised_digest(headers));
-        let relayed_digest = fields::relayed_digest(self.preset, followed);
+        let mut relayed_digest = fields::relayed_digest(self.preset, followed);
+        if self.hub_request.is_some() {
+            let is_relayed = origin_digest.is_none()
+                && followed.first_server_headers().all(|hop| HubRequest::commit_of(hop).is_none());
+            let stated = if is_relayed { &mut relayed_digest } else { &mut origin_digest };
+            Box::pin(self.apply_list(followed, stated, stored_headers)).await?;
+        }
         if located.resource.form == StorageForm::File && origin_digest.is_some() {
             self.mirrors.hints.insert(&located.root, UrlHint::StatesDigests);
         }
@@ -105,6 +113,35 @@ impl MirrorFetch<'_> {
             && followed.response.status() == StatusCode::OK;
         if is_web_page && !is_verified {
             fields::forbid_storing(stored_headers);
+        }
+        Ok(())
+    }
+
+    /// Corrects the `stated` digest of a hub's file by its commit's list. Fails with 409 if a body's name entry is wrong.
+    async fn apply_list(
+        &self,
+        followed: &FollowedResponse,
+        stated: &mut Option<Digest>,
+        stored_headers: &mut HeaderMap,
+    ) -> Result<(), IndexReadError> {
+        let step = &self.mirror_request.step;
+        if let MirrorStep::Body(name) = step {
+            if self.refutes_name(followed, name).await {
+                return Err(IndexReadError::Status(StatusCode::CONFLICT));
+            }
+            return Ok(());
+        }
+        let mut len = stored_headers.get("x-linked-size").cloned();
+        if let Some(file) = self.overriding_entry(followed, stated.as_ref()).await {
+            *stated = file.digest;
+            len = Some(file.len.into());
+        }
+        // Only the hub's length tells such a file from an error page of its storage.
+        if matches!(step, MirrorStep::Name)
+            && stated.as_ref().is_some_and(|digest| !digest.is_verifiable())
+            && let Some(len) = len
+        {
+            stored_headers.insert(CONTENT_LENGTH, len);
         }
         Ok(())
     }

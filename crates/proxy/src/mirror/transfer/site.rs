@@ -12,8 +12,8 @@ use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
 use crate::mirror::visit::any_host::unrewritten_request;
 use crate::request::mirrored::{
-    DIGEST_HEADER, IMPORTED_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId,
-    set_header,
+    COMPUTED_DIGEST_HEADER, DIGEST_HEADER, IMPORTED_HEADER, LENGTH_HEADER, MirrorRequest,
+    MirrorStep, SharedBodyId, set_header,
 };
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
@@ -138,6 +138,11 @@ impl TransferMirror {
     /// once the route loses them.
     pub fn bind_to_credentials(headers: &mut HeaderMap) {
         headers.insert(IMPORTED_HEADER, HeaderValue::from_static("0"));
+    }
+
+    /// Notes the SHA-256 of a body to store whose own digest is not verifiable, so that `verify` can check it.
+    pub fn note_computed_digest(headers: &mut HeaderMap, sha256: &Digest) {
+        set_header(headers, COMPUTED_DIGEST_HEADER, sha256.to_string());
     }
 
     /// Checks that no other route shares the cache entry for `request`. Such a route would expose the imported file to its own clients.

@@ -110,6 +110,11 @@ impl MirrorHandler<'_> {
         name_headers: &HeaderMap,
     ) -> Arc<ProxyRequest> {
         let located = &self.mirror_request.located;
+        if let Some(path) = self.reader().locate_body(located, name_headers) {
+            let step = MirrorStep::Body(name);
+            let headers = self.range_and_conditions(&step);
+            return Arc::new(self.request_for_client(self.reader(), &path, step, headers));
+        }
         let preset = self.client_request.preset();
         name.versioned_path = preset
             .filter(|_| located.external_url.is_none())

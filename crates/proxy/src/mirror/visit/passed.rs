@@ -21,7 +21,7 @@ use crate::logged::LoggedResult as _;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
-use crate::mirror::response::{as_client, finish, local_response, set_body};
+use crate::mirror::response::{HasOnlyXetHash, as_client, finish, local_response, set_body};
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::ranges::content_range;
@@ -156,6 +156,10 @@ impl BypassHandler<'_> {
         if response.head.status() != StatusCode::OK {
             set_body(self.client, &mut response, Bytes::new());
             return Some(response);
+        }
+        // Only the hub knows the pointer of such a file.
+        if response.head.extensions().get::<HasOnlyXetHash>().is_some() {
+            return None;
         }
         match raw_pointer(response.head.headers()) {
             Some(pointer) => Some(self.respond(self.apply_range(pointer)?)),

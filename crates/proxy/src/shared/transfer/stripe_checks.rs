@@ -3,6 +3,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use straightway_mirrors::Digest;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -43,6 +44,8 @@ pub(crate) struct CheckProgress {
     pub(crate) failed_checks: u64,
     /// The checksum of each slice, from a read that matched the digest. Takes 512 KiB per TiB of body.
     pub(crate) verified_sums: Option<Arc<[u32]>>,
+    /// The SHA-256 from that read, if the body has no verifiable digest.
+    pub(crate) computed_digest: Option<Digest>,
 }
 
 /// The current activity of the task that checks a striped body.

@@ -146,6 +146,7 @@ async fn explain_own_object(node: &NodeState, input: &str) -> Result<ExplainResp
         last_modified: None,
         cache_control: None,
         digest: None,
+        commit: None,
         slices: None,
     });
     let (result, summary, sentences) = if stored.is_some() {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use straightway_mirrors::bundle::ImportMode;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_safe_path};
-use straightway_mirrors::{Algorithm, Digest};
+use straightway_mirrors::{Algorithm, Digest, list_overrides};
 
 use super::card;
 use super::scan::{FolderScan, FoundFile, children, len_of, name_of, read_document};
@@ -59,7 +59,9 @@ pub(super) fn open(
             for (model, local_files) in &mut snapshots {
                 model.files.clear();
                 local_files.retain(|file| match &file.expected_digest {
-                    Some(digest) => digest.algorithm().is_git() || !file.path.is_symlink(),
+                    Some(digest) => {
+                        digest.algorithm() != Algorithm::Sha256 || !file.path.is_symlink()
+                    }
                     None => false,
                 });
             }
@@ -147,8 +149,20 @@ fn list_snapshots(
             // Hugging Face client puts the file itself in the snapshot.
             let link_digest = linked_digest(&file.path, commit);
             let listed_file = file_list.as_ref().and_then(|all| all.get(&file.name));
-            file.expected_digest = link_digest
-                .or_else(|| listed_file.map(|recorded_file| recorded_file.digest.clone()));
+            file.expected_digest = match listed_file {
+                Some(listed) if list_overrides(&listed.digest, link_digest.as_ref()) => {
+                    Some(listed.digest.clone())
+                }
+                _ => link_digest.or_else(|| listed_file.map(|listed| listed.digest.clone())),
+            };
+            // Only its length can show that such a file is damaged.
+            if let Some(listed) = listed_file
+                && !listed.digest.is_verifiable()
+                && len_of(&file.path) != Some(listed.size)
+            {
+                scan.report_omitted(&file.path, "it does not have its length; download it again");
+                return false;
+            }
             listed_file.is_some() || file_list.is_none()
         });
         model.files.extend(file_list.into_iter().flat_map(BTreeMap::into_values));
@@ -186,9 +200,10 @@ fn read_file_list(
     let CachedTree { files } =
         serde_json::from_slice(&document).map_err(|error| SourceError::Read(path, error.into()))?;
     let to_recorded_file = |(name, entry): (String, TreeEntry)| {
-        let digest = match &entry.lfs_sha256 {
-            Some(hex) => Digest::from_hex(Algorithm::Sha256, hex),
-            None => Digest::from_git_id(&entry.blob_id),
+        let digest = match (&entry.lfs_sha256, &entry.xet_hash) {
+            (Some(hex), _) => Digest::from_hex(Algorithm::Sha256, hex),
+            (None, Some(hex)) => Digest::from_hex(Algorithm::Xet, hex),
+            (None, None) => Digest::from_git_id(&entry.blob_id),
         };
         let digest = digest.filter(|_| is_safe_path(&name))?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();

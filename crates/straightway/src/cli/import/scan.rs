@@ -248,10 +248,11 @@ fn hash(
     if file.limit() > 0 || len_and_mtime()? != (len, modified) {
         return Err(io::Error::other("it has changed while it was read"));
     }
-    let digest = hashers.last().map(Hasher::actual);
-    let digest = digest.filter(|actual| {
-        expected_digest.as_ref().is_none_or(|expected_digest| expected_digest == actual)
-    });
+    let digest = match (expected_digest, hashers.last().map(Hasher::actual)) {
+        (Some(expected), _) if !expected.is_verifiable() => Some(expected.clone()),
+        (Some(expected), actual) => actual.filter(|actual| actual == expected),
+        (None, actual) => actual,
+    };
     let mismatch_error = || io::Error::other("it does not have its digest; download it again");
     let blob = hashers.first().map(|sha256| sha256.actual().hex());
     let file = RecordedFile::new(name.clone(), len, digest.ok_or_else(mismatch_error)?);

@@ -1,10 +1,13 @@
 //! A hub's newer repositories: those with Git's SHA-256, and those whose large files have only a Xet hash.
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use straightway_testing::Node;
+use straightway_testing::http::Client;
+use straightway_testing::{Node, flip_on_disk, offset_of, wait_until};
 
 use super::sample::sha256;
 use super::{assert_refused, done, folder, git_sha1, run, start};
@@ -12,6 +15,7 @@ use crate::origins::{Origin, Reply};
 use crate::support::pattern;
 
 const CONFIG: &[u8] = b"{}";
+const XET_HASH: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const MODEL: &str = "huggingface:org/m";
 
 /// A repository with the files `config` and `weights`.
@@ -35,6 +39,15 @@ impl Repository {
             weights: Bytes::copy_from_slice(weights),
             entry: json!({ "oid": "d".repeat(digits), "lfs": { "oid": oid, "size": weights.len() } }),
             headers: vec![format!("x-linked-etag: \"{oid}\"")],
+        }
+    }
+
+    /// A repository that states the Xet hash [`XET_HASH`] in its list, and sends `headers` with the weights.
+    fn with_xet_hash(name: &'static str, weights: &[u8], headers: &[String]) -> Self {
+        Self {
+            entry: json!({ "oid": "d".repeat(40), "xetHash": XET_HASH }),
+            headers: headers.to_vec(),
+            ..Self::with_sha256(name, 40, weights)
         }
     }
 
@@ -115,6 +128,10 @@ fn json_of(node: &Node, dir: &Path, args: &[&str]) -> Value {
     serde_json::from_slice(&done(run(node, dir, &[args, &["--json"]].concat(), b""))).unwrap()
 }
 
+fn tag(text: &str) -> String {
+    format!("x-linked-etag: \"{text}\"")
+}
+
 fn is_refused(node: &Node, path: &str) -> bool {
     !node.client().get(path).is_ok_and(|answer| answer.status == 200)
 }
@@ -177,6 +194,129 @@ fn wrong_bytes_in_a_repository_with_sha256_are_caught_each_time() {
     assert_refused(&run(&node, dir.path(), &["warm", MODEL], b""), "digest");
 }
 
+#[test]
+fn weights_with_only_a_xet_hash_travel_with_any_tag() {
+    let xet_header = format!("x-xet-hash: {XET_HASH}");
+    for headers in [
+        vec![tag(XET_HASH)],
+        vec![tag(&"d".repeat(40))],
+        vec![tag(&"d".repeat(64)), xet_header.clone()],
+        vec![tag("opaque"), xet_header],
+        vec!["x-linked-etag: W/\"weak\"".to_owned()],
+        Vec::new(),
+    ] {
+        let repository = Repository::with_xet_hash("org/m", &pattern(1, 100_000), &headers);
+        assert_eq!(carry(&repository)[1], format!("xet:{XET_HASH}"), "{headers:?}");
+    }
+}
+
+#[test]
+fn weights_with_only_a_xet_hash_are_hashed_as_they_arrive_and_stored_once() {
+    // The last one has three slices.
+    for len in [1000, 100_000, 17 << 20] {
+        let dir = folder();
+        let dir = dir.path();
+        let repository = Repository::with_xet_hash("org/m", &pattern(1, len), &[tag(XET_HASH)]);
+        let hub = hub(&[&repository]);
+        let node = mirror(dir, &hub);
+        let path = repository.path("main", "weights");
+        done(run(&node, dir, &["warm", &path, "--keep", "forever"], b""));
+        hub.decides("/org/m/stored", |_| Reply::status(503));
+        for revision in ["main", &repository.commit] {
+            let answer = node.client().get(&repository.path(revision, "weights")).unwrap();
+            assert!(answer.body == repository.weights, "{len} {revision}");
+            assert_eq!(answer.header("straightway-computed-digest"), None);
+        }
+        done(run(&node, dir, &["warm", MODEL, "--keep", "forever"], b""));
+        let keeps = Client::connect(node.admin).unwrap().get("/api/keeps").unwrap().json();
+        for keep in keeps["keeps"].as_array().unwrap() {
+            let bytes = usize::try_from(keep["bytes"].as_u64().unwrap()).unwrap();
+            assert!((len..len + 1000).contains(&bytes), "{keep}");
+        }
+        // The SHA-256 is in no answer, but `verify` finds it with the body.
+        let sha256 = format!("sha256:{}", sha256(&repository.weights));
+        wait_until("the SHA-256 is stored", || {
+            memchr::memmem::find(&fs::read(dir.join("mirror")).unwrap(), sha256.as_bytes())
+                .is_some()
+        });
+    }
+}
+
+#[test]
+fn a_tag_or_a_xet_hash_neither_opens_nor_spoils_the_file_of_another_repository() {
+    let secret = Repository::with_sha256("org/secret", 40, b"secret");
+    let reader = Repository::with_xet_hash("org/reader", b"reader", &secret.headers);
+    let twin = Repository::with_xet_hash("org/twin", b"a twin", &secret.headers);
+    for order in [[&secret, &reader, &twin], [&twin, &reader, &secret]] {
+        let dir = folder();
+        let hub = hub(&order);
+        let node = mirror(dir.path(), &hub);
+        for repository in order.iter().chain(&order) {
+            repository.assert_served(&node, "main");
+        }
+    }
+}
+
+#[test]
+fn a_repair_takes_no_file_of_another_repository_for_its_xet_hash() {
+    let dir = folder();
+    let dir = dir.path();
+    let kept = Repository::with_xet_hash("org/m", &pattern(1, 100_000), &[]);
+    let twin = Repository::with_xet_hash("org/twin", &pattern(2, 100_000), &[]);
+    let hub = hub(&[&kept, &twin]);
+    let source = mirror(dir, &hub);
+    let [backup, other_bundle] = [MODEL, "huggingface:org/twin"].map(|name| {
+        done(run(&source, dir, &["warm", name], b""));
+        done(run(&source, dir, &["export", name, "-o", "-"], b""))
+    });
+    let site = offline_site(dir, &hub);
+    done(run(&site, dir, &["import", "-", "--keep", "forever"], &backup));
+    let cache = dir.join("offline");
+    let _writer = flip_on_disk(&cache, offset_of(&cache, &kept.weights[5000..5032]));
+    assert_eq!(run(&site, dir, &["verify", MODEL], b"").status.code(), Some(1));
+    run(&site, dir, &["import", "--repair", "-"], &other_bundle);
+    assert!(is_refused(&site, &kept.path("main", "weights")));
+    done(run(&site, dir, &["import", "--repair", "-"], &backup));
+    kept.assert_served(&site, "main");
+}
+
+#[test]
+fn weights_with_only_a_xet_hash_must_have_the_length_that_the_hub_states() {
+    let dir = folder();
+    let repository = Repository::with_xet_hash("org/m", b"weights", &[]);
+    let hub = hub(&[&repository]);
+    let node = mirror(dir.path(), &hub);
+    let path = repository.path("main", "weights");
+    hub.decides("/org/m/stored", |_| Reply::ok("an error page"));
+    assert!(is_refused(&node, &path));
+    hub.decides("/org/m/stored", |_| Reply::ok("an error page").chunked());
+    assert!(is_refused(&node, &path));
+    hub.decides("/org/m/stored", |_| Reply::ok("weights"));
+    assert_eq!(node.client().get(&path).unwrap().text(), "weights");
+}
+
+#[test]
+fn a_tag_that_was_misread_while_the_list_failed_is_read_again() {
+    let dir = folder();
+    let repository = Repository::with_xet_hash("org/m", b"weights", &[tag(XET_HASH)]);
+    let hub = hub(&[&repository]);
+    let node = mirror(dir.path(), &hub);
+    let script = repository.clone();
+    let is_list_failing = Arc::new(AtomicBool::new(true));
+    let is_failing = is_list_failing.clone();
+    hub.otherwise(move |asked| {
+        if asked.target.contains("/tree/") && is_failing.load(Ordering::SeqCst) {
+            return Reply::status(500);
+        }
+        script.answer(&asked.target, asked.field("range"))
+    });
+    let path = repository.path(&repository.commit, "weights");
+    assert!(is_refused(&node, &path));
+    is_list_failing.store(false, Ordering::SeqCst);
+    done(run(&node, dir.path(), &["warm", MODEL], b""));
+    assert_eq!(node.client().get(&path).unwrap().text(), "weights");
+}
+
 /// Writes the cache of a client in which the weights are named `tag`.
 #[cfg(unix)]
 fn write_client_cache(dir: &Path, repository: &Repository, tag: &str) {
@@ -204,4 +344,24 @@ fn the_cache_of_a_client_with_sha256_spares_the_downloads() {
     done(run(&node, dir, &["import", "home"], b""));
     repository.assert_served(&node, &repository.commit);
     assert_eq!(hub.count(|asked| asked.method == "GET" && !asked.target.contains("/api/")), 0);
+}
+
+#[test]
+#[cfg(unix)]
+fn the_cache_of_a_client_has_weights_with_only_a_xet_hash() {
+    let dir = folder();
+    let dir = dir.path();
+    let repository = Repository::with_xet_hash("org/m", b"weights", &[tag(XET_HASH)]);
+    write_client_cache(dir, &repository, XET_HASH);
+    let config = json!({ "size": 2, "blob_id": repository.config_id() });
+    let weights = json!({ "size": 7, "blob_id": "d".repeat(40), "xet_hash": XET_HASH });
+    let trees = dir.join("home/hub/models--org--m/trees");
+    let tree = json!({ "files": { "config": config, "weights": weights } }).to_string();
+    fs::create_dir(&trees).unwrap();
+    fs::write(trees.join(format!("{}.json", repository.commit)), tree).unwrap();
+    let hub = hub(&[&repository]);
+    let node = mirror(dir, &hub);
+    done(run(&node, dir, &["import", "home"], b""));
+    hub.decides("/org/m/stored", |_| Reply::ok("another"));
+    repository.assert_served(&node, "main");
 }
