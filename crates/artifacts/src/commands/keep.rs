@@ -320,12 +320,15 @@ fn drop_unstored_tag_paths(ledger: &Ledger, name: &str, paths: &mut ResolvedPath
     let is_by_tag = |file: &File| {
         let reference =
             file.key.rsplit_once('/').filter(|(folder, _)| folder.ends_with("/manifests"));
-        name.kind.is_hub() || reference.is_some_and(|(_, reference)| !reference.contains(':'))
+        if name.kind.is_hub() {
+            return file.role == FileRole::Shared;
+        }
+        // The tag of a signature contains the digest of its image, so that path counts as distinct.
+        file.role != FileRole::Document
+            && reference.is_some_and(|(_, reference)| !reference.contains(':'))
     };
     if exact_items(ledger, &name).any(is_assigned) {
-        paths.files.retain(|_, file| {
-            file.role != FileRole::Shared || file.stored.name || !is_by_tag(file)
-        });
+        paths.files.retain(|_, file| file.stored.name || !is_by_tag(file));
     }
 }
 
