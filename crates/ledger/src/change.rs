@@ -104,6 +104,14 @@ pub enum Command {
         /// The cache keys known to carry a purged tag. They are passed in because the ledger's record of tags may be out of date.
         tagged_keys: Vec<Text>,
     },
+    /// As [`Self::Purge`], but leaves own versions and their files as they are. It is a command of its own, because stored ledgers and
+    /// members of earlier releases must go on applying the other one as they did.
+    PurgeSparingOwn {
+        /// The keys, prefixes and tags to purge.
+        purges: Vec<Purge>,
+        /// The cache keys known to carry a purged tag.
+        tagged_keys: Vec<Text>,
+    },
     /// Updates the purge tags recorded for the given cache keys.
     Retag(BTreeMap<Text, BTreeSet<Text>>),
     /// Removes the responses cached for credentials that have lost access.
@@ -250,7 +258,11 @@ impl Action {
             self,
             Self::Commit(
                 _,
-                Command::Remove(_) | Command::Purge { .. } | Command::Revoke(_) | Command::Merge(_)
+                Command::Remove(_)
+                    | Command::Purge { .. }
+                    | Command::PurgeSparingOwn { .. }
+                    | Command::Revoke(_)
+                    | Command::Merge(_)
             )
         )
     }

@@ -345,9 +345,14 @@ impl Ledger {
         commands::may_affect_ledger(&self.catalog, purge)
     }
 
-    /// Returns the sorted IDs of the items that would lose at least one file to `purges`.
-    pub fn items_purged_by(&self, purges: impl IntoIterator<Item = Purge>) -> Vec<ItemId> {
-        commands::purged_items(&self.catalog, purges).collect()
+    /// Returns the sorted IDs of the items of which `purges` cover a file, other than the page of an own version.
+    pub fn items_covered_by(&self, purges: impl IntoIterator<Item = Purge>) -> Vec<ItemId> {
+        commands::covered_items(&self.catalog, purges).collect()
+    }
+
+    /// Whether `purge` may cover a response that belongs to an own version. For a key, the answer is exact.
+    pub fn has_own_file_in(&self, purge: &Purge) -> bool {
+        commands::covers_own_file(&self.catalog, purge)
     }
 
     /// Returns the credential revocations that a ledger copy at `position` has not yet applied.

@@ -176,6 +176,9 @@ pub struct LedgerStatus {
     /// Whether the member's release knows own images and packages.
     #[serde(default)]
     pub(crate) has_own_packages: bool,
+    /// Whether its release can apply a purge that spares own versions.
+    #[serde(default)]
+    pub(crate) spares_own: bool,
 }
 
 /// A ledger snapshot that an up-to-date member sends to a member that is catching up.

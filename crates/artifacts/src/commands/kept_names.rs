@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 use straightway_ledger::{
-    self as ledger, Command, HoldSelector, ItemId, Ledger, Removal, TagChanges,
+    self as ledger, Command, HoldSelector, Item, ItemId, Ledger, Removal, TagChanges,
 };
 use straightway_mirrors::ArtifactName;
 
+use crate::keep::versions_of;
 use crate::ledger::ledger_purge;
 
 /// Maximum number of artifact names in a response.
@@ -23,6 +24,12 @@ pub struct KeptNames {
     /// The number of artifacts, including those that `names` leaves out.
     #[serde(rename = "kept_total", skip_serializing_if = "is_default")]
     pub total: usize,
+    /// The own versions that a purge covers and leaves as they are, truncated to the first 100 in sort order.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub spared: BTreeSet<String>,
+    /// The number of these, including those that `spared` leaves out.
+    #[serde(skip_serializing_if = "is_default")]
+    pub spared_total: usize,
     /// The tags that move or go, also those of imported versions that are not kept.
     #[serde(flatten)]
     pub tags: TagChanges,
@@ -32,9 +39,11 @@ impl KeptNames {
     pub(super) fn from_purge(state: &Ledger, purges: &[Purge], tagged_keys: &[String]) -> Self {
         let key_purges = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
         let purges: Vec<_> = purges.iter().filter_map(ledger_purge).chain(key_purges).collect();
-        let items = state.items_purged_by(purges.iter().cloned());
-        let tags = state.tag_changes(&Command::Purge { purges, tagged_keys: Vec::new() });
-        Self { tags, ..Self::from_items(state, items.iter()) }
+        let items = state.items_covered_by(purges.iter().cloned());
+        let (spared, taken): (Vec<_>, Vec<_>) =
+            items.iter().partition(|id| state.item(id).is_some_and(Item::is_own));
+        let tags = state.tag_changes(&Command::PurgeSparingOwn { purges, tagged_keys: Vec::new() });
+        Self { tags, ..Self::from_items(state, taken, spared) }
     }
 
     pub(super) fn from_removal(ledger: &Ledger, name: &ArtifactName, removal: &Removal) -> Self {
@@ -49,21 +58,21 @@ impl KeptNames {
             removal.repositories.iter().flat_map(|name| ledger.versions(name)).map(|(id, _)| id);
         let released_items = removal.holds.iter().map(HoldSelector::item);
         let items = removal.items.iter().chain(versions).chain(released_items);
-        Self { tags, ..Self::from_items(ledger, items) }
-    }
-
-    fn from_items<'a>(ledger: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
-        let holds = items.filter_map(|id| ledger.item(id)?.holds().next());
-        Self::from_names(holds.map(|hold| hold.name.to_string()).collect())
-    }
-
-    fn from_names(names: BTreeSet<String>) -> Self {
-        let total = names.len();
-        Self {
-            names: names.into_iter().take(MAX_NAMES).collect(),
-            total,
-            tags: TagChanges::default(),
+        let mut spared = Vec::new();
+        if name.is_beginning {
+            spared.extend(
+                versions_of(ledger, name).filter(|(_, item)| item.is_own()).map(|(id, _)| id),
+            );
         }
+        Self { tags, ..Self::from_items(ledger, items.collect(), spared) }
+    }
+
+    fn from_items(ledger: &Ledger, taken: Vec<&ItemId>, spared: Vec<&ItemId>) -> Self {
+        let kept_name = |id: &ItemId| Some(ledger.item(id)?.holds().next()?.name.to_string());
+        let (names, total) = truncate(taken.into_iter().filter_map(kept_name).collect(), 0);
+        let spared = spared.into_iter().map(|id| kept_name(id).unwrap_or_else(|| id.to_string()));
+        let (spared, spared_total) = truncate(spared.collect(), 0);
+        Self { names, total, spared, spared_total, tags: TagChanges::default() }
     }
 
     /// Whether no kept artifact is affected.
@@ -76,16 +85,26 @@ impl KeptNames {
         self.total.saturating_sub(self.names.len())
     }
 
+    /// Returns how many own versions are missing from the truncated `spared` list.
+    pub fn unnamed_spared(&self) -> usize {
+        self.spared_total.saturating_sub(self.spared.len())
+    }
+
     /// Merges in the artifacts affected by another purge. `total` may overcount, because duplicates are detected only among the listed
     /// `names`.
     pub fn merge(&mut self, other: Self) {
-        let unlisted_count = self.unnamed().saturating_add(other.unnamed());
-        self.names.extend(other.names);
+        let unnamed = self.unnamed().saturating_add(other.unnamed());
+        (self.names, self.total) = truncate(&self.names | &other.names, unnamed);
+        let unnamed = self.unnamed_spared().saturating_add(other.unnamed_spared());
+        (self.spared, self.spared_total) = truncate(&self.spared | &other.spared, unnamed);
         self.tags.merge(other.tags);
-        let Self { names, tags, .. } = std::mem::take(self);
-        *self = Self { tags, ..Self::from_names(names) };
-        self.total = self.total.saturating_add(unlisted_count);
     }
+}
+
+/// Returns the first of `names`, and the number of all of them with `unnamed` further ones.
+fn truncate(names: BTreeSet<String>, unnamed: usize) -> (BTreeSet<String>, usize) {
+    let total = names.len().saturating_add(unnamed);
+    (names.into_iter().take(MAX_NAMES).collect(), total)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -97,7 +116,14 @@ mod tests {
     use super::*;
 
     fn numbered(numbers: std::ops::Range<usize>) -> KeptNames {
-        KeptNames::from_names(numbers.map(|number| format!("{number:03}")).collect())
+        let (names, total) = truncate(numbers.map(|number| format!("{number:03}")).collect(), 0);
+        KeptNames {
+            spared: names.clone(),
+            spared_total: total,
+            names,
+            total,
+            ..KeptNames::default()
+        }
     }
 
     #[test]
@@ -105,6 +131,7 @@ mod tests {
         let mut kept = numbered(0..60);
         kept.merge(numbered(50..300));
         assert_eq!((kept.names.len(), kept.total), (MAX_NAMES, 300));
+        assert_eq!((kept.spared.len(), kept.spared_total), (MAX_NAMES, 300));
         assert_eq!(serde_json::json!(numbered(0..0)).to_string(), "{}");
     }
 }

@@ -1,20 +1,30 @@
 //! Purges on a node or on all members of its cluster.
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{self, BoxFuture};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use straightway_cache::{Purge, Purged};
 use straightway_ledger::{self as ledger, Action, Change, ChangeStamp, Command, HistoryNote};
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::may_cover_responses;
+use straightway_proxy::{ResponseStore, may_cover_responses};
 
 use super::kept_names::KeptNames;
 use crate::error::KeepError;
-use crate::ledger::{Requester, ledger_purge, may_concern_mirror, purge_note};
+use crate::ledger::{
+    MAX_CONCURRENT_PARTS, Requester, is_own_file, ledger_purge, may_concern_mirror, purge_note,
+    without_own_files,
+};
 use crate::service::Artifacts;
+
+const NOTHING_PURGED: Purged = Purged { objects: 0, complete: true };
+const OLDER_MEMBER_ERROR: KeepError = KeepError::Busy(
+    "nothing is purged, because a member of an earlier release would take own versions with it; upgrade that member, or purge less",
+);
 
 impl Artifacts {
     /// Purges objects and responses, including the related keys under which a mirror stores the same URL, and removes their files from the
-    /// ledger. On return, no reader can find them, even after a crash. In a cluster, the returned count excludes origin responses.
+    /// ledger. On return, no reader can find them, even after a crash. Own versions stay whole. In a cluster, the returned count excludes
+    /// origin responses.
     ///
     /// # Errors
     /// The cache or the cluster has failed. A part of the purge may be in force.
@@ -126,14 +136,20 @@ impl Artifacts {
                 return legacy_result.map(|()| purged);
             }
         }
-        let command = Command::Purge {
-            purges: ledger_purges,
-            tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
-        };
-        Ok(Purged {
-            objects: ledger.commit_with_purge(stamp, command, purge).await?,
-            complete: true,
-        })
+        // A version may be published before the purge is applied, so the ledger decides what to spare. An older member cannot read that
+        // command. If it is away now, it takes the ledger of another member when it returns.
+        let spares_own = ledger.are_peers(|status| status.spares_own).await;
+        if !spares_own && self.covers_own_file(&ledger_purges, &tagged_keys) {
+            return Err(OLDER_MEMBER_ERROR);
+        }
+        let command = purge_command(ledger_purges, tagged_keys, spares_own);
+        ledger.commit_with_purge(stamp, command, purge).await
+    }
+
+    fn covers_own_file(&self, purges: &[ledger::Purge], tagged_keys: &[String]) -> bool {
+        let ledger = self.ledger.read();
+        purges.iter().any(|purge| ledger.has_own_file_in(purge))
+            || tagged_keys.iter().any(|key| is_own_file(&ledger, key))
     }
 
     fn touches_ledger(&self, purges: &[ledger::Purge], tagged_keys: &[String]) -> bool {
@@ -166,11 +182,9 @@ impl Artifacts {
             return Ok(purged);
         }
         drop(freeze_guard);
-        let command = Command::Purge {
-            purges: ledger_purges,
-            tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
-        };
         let mut write_guard = ledger_copy.write_lock().await;
+        let spares_own = self.covers_own_file(&ledger_purges, &tagged_keys);
+        let command = purge_command(ledger_purges, tagged_keys, spares_own);
         // Purge the cache even if this ledger write fails, so that the responses are no longer served.
         let write_result =
             write_guard.write(Change { stamp, action: Action::Commit(None, command) }).await;
@@ -185,11 +199,9 @@ impl Artifacts {
 
     /// Carries out purges in the caches, and leaves the ledger as it is.
     pub(super) async fn purge_each(&self, purges: &[Purge]) -> Result<Purged, KeepError> {
-        let mut total = Purged { objects: 0, complete: true };
+        let mut total = NOTHING_PURGED;
         for purge in purges {
-            let purged = self.purge_one(purge).await?;
-            total.objects += purged.objects;
-            total.complete &= purged.complete;
+            total = sum(total, self.purge_one(purge).await?);
         }
         Ok(total)
     }
@@ -208,6 +220,10 @@ impl Artifacts {
 
     async fn purge_one(&self, purge: &Purge) -> Result<Purged, KeepError> {
         self.ledger.require_majority()?;
+        // The proxy would take the slices and variants of this key.
+        if matches!(purge, Purge::Key(key) if is_own_file(&self.ledger.read(), key)) {
+            return Ok(NOTHING_PURGED);
+        }
         let proxy = self.keeps.proxy();
         let has_variants = match proxy {
             Some(proxy) => proxy.before_purge(purge).await,
@@ -218,7 +234,7 @@ impl Artifacts {
                 let objects = cluster.purge(purge).await;
                 objects.map(|objects| Purged { objects, complete: true }).map_err(KeepError::from)
             }
-            None => self.keeps.storage().purge(purge.clone()).await.map_err(KeepError::from),
+            None => self.purge_cache(purge).await,
         };
         // Notify the proxy even after an error, because the cache hides the objects even if the purge fails.
         let variant_count = match proxy {
@@ -232,6 +248,15 @@ impl Artifacts {
             purged.objects = purged.objects.max(variant_count);
         }
         Ok(purged)
+    }
+
+    /// Carries out a purge in the cache of a single node.
+    async fn purge_cache(&self, purge: &Purge) -> Result<Purged, KeepError> {
+        let storage = self.keeps.storage();
+        let parts = without_own_files(&storage.disks, &self.ledger.copy.ledger, purge).await;
+        let results = parts.map(|part| async { Ok(storage.purge(part?).await?) });
+        let add = |total, purged| future::ok(sum(total, purged));
+        results.buffer_unordered(MAX_CONCURRENT_PARTS).try_fold(NOTHING_PURGED, add).await
     }
 
     /// Marks the responses that match `purge` as stale, without expanding a key to a mirror's related keys.
@@ -272,4 +297,21 @@ impl Artifacts {
             _ => vec![purge],
         }
     }
+}
+
+fn purge_command(
+    purges: Vec<ledger::Purge>,
+    tagged_keys: Vec<String>,
+    spares_own: bool,
+) -> Command {
+    let tagged_keys = tagged_keys.into_iter().map(Into::into).collect();
+    if spares_own {
+        Command::PurgeSparingOwn { purges, tagged_keys }
+    } else {
+        Command::Purge { purges, tagged_keys }
+    }
+}
+
+fn sum(one: Purged, other: Purged) -> Purged {
+    Purged { objects: one.objects + other.objects, complete: one.complete && other.complete }
 }

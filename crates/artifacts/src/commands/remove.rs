@@ -52,7 +52,7 @@ pub struct ArtifactRemoval {
 
 impl Artifacts {
     /// Atomically removes all artifacts that match `name`, even kept ones. Files shared with other artifacts remain. With `is_soft`, the
-    /// responses are only marked as stale, and stay kept.
+    /// responses are only marked as stale, and stay kept. The beginning of a name spares the names that have own versions.
     ///
     /// # Errors
     /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if the name's branch or tag was kept but has since been lost or
@@ -95,6 +95,10 @@ impl Artifacts {
             }
             let removed_tags = removed_tags(&ledger.read(), name, &removal.items);
             let kept_names = KeptNames::from_removal(&ledger.read(), name, &removal);
+            if name.is_beginning {
+                // One of them may get an own version before the commit.
+                removal.repositories.clear();
+            }
             // If nothing is cached, report the names from the ledger. A keep whose files never arrived still reserves their space, so it
             // must be removable.
             let removed = if has_matches {
@@ -106,7 +110,7 @@ impl Artifacts {
                 !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
             let mut may_leave_parts = false;
             if missing_members.is_empty() {
-                if !has_matches && removed.is_empty() {
+                if !has_matches && removed.is_empty() && kept_names.spared.is_empty() {
                     return Err(KeepError::NotFound(no_match_text(name)));
                 }
             } else if has_ledger && !is_soft {

@@ -259,7 +259,11 @@ impl RemovalPlanner<'_> {
     }
 
     fn add(&mut self, repository: &StoredRepository, versions: Vec<Artifact>) {
+        // `prune` has its own rule for own versions. Otherwise only a whole name takes them.
+        let is_spared =
+            repository.is_own() && self.name.is_beginning && self.pruned_revisions.is_none();
         let is_selected = self.name.selects(&repository.name)
+            && !is_spared
             && !self.pruned_revisions.as_ref().is_some_and(HashSet::is_empty);
         let version = self.name.version.as_deref();
         // A signature or other attachment is removed or retained together with its image, unless the user named the attachment itself.

@@ -151,6 +151,9 @@ pub(crate) fn add_removed(
     let mut tagged_items = Vec::new();
     let candidates: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
     for (id, item) in candidates {
+        if name.is_beginning && id.repository().is_some_and(|name| ledger.is_own_name(name)) {
+            continue;
+        }
         // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in
         // `to_remove`.
         if let ItemId::Version(_, version) = id

@@ -120,6 +120,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
         is_stored: copy.is_stored(),
         time_ms: now_ms(),
         has_own_packages: true,
+        spares_own: true,
     }
 }
 
@@ -180,13 +181,22 @@ impl MemberLedger<'_> {
 
     /// Commits `change` through the Raft log, and returns its effects on this member's copy.
     pub(super) async fn commit(self, change: Change) -> Result<Effects, KeepError> {
+        self.commit_with(change, None).await?.0.unwrap_or(Err(OUTCOME_UNKNOWN_ERROR))
+    }
+
+    /// Commits `change` and `purge` in one entry. Returns what this member knows of the change's outcome and of the number of purged objects.
+    pub(super) async fn commit_with(
+        self,
+        change: Change,
+        purge: Option<&straightway_cache::Purge>,
+    ) -> Result<(Option<Result<Effects, KeepError>>, Option<u64>), KeepError> {
         let change_id = getrandom::u64().unwrap_or_default();
         let pending_change = self.follower.await_change(change_id);
         let allowance = time_allowance(self.copy);
         let is_timeout =
             |error: &KeepError| matches!(error, KeepError::Cluster(ClusterError::Timeout { .. }));
-        let error = match self.propose(change_id, &json_line(&change), None).await {
-            Ok(_) => return pending_change.outcome().unwrap_or(Err(OUTCOME_UNKNOWN_ERROR)),
+        let error = match self.propose(change_id, &json_line(&change), purge).await {
+            Ok(objects) => return Ok((pending_change.outcome(), Some(objects))),
             Err(error) if is_timeout(&error) => error,
             Err(error) => return Err(error),
         };
@@ -202,7 +212,7 @@ impl MemberLedger<'_> {
         while Instant::now() < deadline {
             match self.propose(getrandom::u64().unwrap_or_default(), &barrier, None).await {
                 Err(error) if is_timeout(&error) => {}
-                result => return result.and(outcome),
+                result => return result.map(|_| (Some(outcome), None)),
             }
         }
         Err(error)
@@ -210,7 +220,7 @@ impl MemberLedger<'_> {
 
     /// Appends the ledger change `json` to the Raft log, split over several entries if needed. `change_id` identifies the change in those
     /// entries. The last entry also carries `purge`, if given. Returns the number of purged objects.
-    pub(super) async fn propose(
+    async fn propose(
         self,
         change_id: u64,
         json: &[u8],
@@ -415,6 +425,7 @@ mod tests {
             is_stored: true,
             time_ms: 0,
             has_own_packages: true,
+            spares_own: true,
         };
         let peer = |sync_state, rank| Reported(status(sync_state, rank));
         for (what, sync_state, rank, was_current, first, third, step) in [

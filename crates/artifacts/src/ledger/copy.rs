@@ -49,7 +49,7 @@ pub(crate) struct LedgerCopy {
     pub(super) proxy: OnceLock<Weak<Proxy>>,
     /// This node's member ID, set once the node has joined its cluster.
     pub(super) member_id: OnceLock<u64>,
-    ledger: RwLock<Ledger>,
+    pub(crate) ledger: RwLock<Ledger>,
     /// The items that have changed since the last [`Self::take_edited`].
     edited_items: Mutex<ItemSelection>,
     /// The history entries of [`Self::record_purge`] that wait for the write lock, or for another attempt after a failed write.

@@ -5,9 +5,10 @@ use futures_util::{StreamExt as _, stream};
 use parking_lot::RwLock;
 use straightway_cache::Purge;
 use straightway_ledger::{self as ledger, Discard, Ledger, NamedDiscard};
-use straightway_proxy::{MissedPurgeCause, Proxy, may_cover_responses};
+use straightway_proxy::{MissedPurgeCause, Proxy, ResponseStore, may_cover_responses};
 
 use super::by_name::{CoveredResponse, UnnamedBlobs, covered_responses};
+use super::own_files::{MAX_CONCURRENT_PARTS, without_own_files};
 use crate::storage::KeepStorage;
 
 /// Concurrency limit for removals. Concurrent removals share disk flushes.
@@ -94,12 +95,34 @@ impl Discarder<'_> {
                 )
                 .await;
             }
+            Discard::Purge(_) => {
+                let purges = cache_purges(discard);
+                for purge in &purges {
+                    self.with_invalidation(&purges, self.purge_sparing_own(purge)).await;
+                }
+            }
             _ => {
                 for purge in cache_purges(discard) {
                     self.purge(purge).await;
                 }
             }
         }
+    }
+
+    async fn purge_sparing_own(&self, purge: &Purge) {
+        let responses = &self.storage.responses;
+        let purge_part = |part| async move {
+            match part {
+                Ok(Purge::Key(key)) if !ResponseStore::is_response_key(&key) => {}
+                Ok(part) => responses.purge(&part).await,
+                Err(error) => {
+                    tracing::debug!(%error, "the responses of a purge cannot be listed");
+                    responses.handle_skipped_purges(MissedPurgeCause::Overdue).await;
+                }
+            }
+        };
+        let parts = without_own_files(&self.storage.disks, self.ledger, purge).await;
+        parts.for_each_concurrent(MAX_CONCURRENT_PARTS, purge_part).await;
     }
 
     async fn purge_under_prefix(&self, prefix: &str, is_covered: impl Fn(&str) -> bool) {

@@ -12,6 +12,7 @@
 //! | `store.rs`, `found.rs`, `ids.rs` | how the copy lies in the cache, and what a start makes of that |
 //! | `damage.rs` | what the scrubber, `verify` and `fsck` learn about damage to the stored ledger |
 //! | `protection.rs`, `discards.rs`, `by_name.rs` | the keys that the cache must not evict, and those that it must drop |
+//! | `own_files.rs` | how a purge leaves the files of own versions in the cache |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
 //! | `watermark.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
 //! | `expected.rs`, `note.rs`, `noting.rs` | the note apart from the caches, by which a start notices a missing or older ledger |
@@ -39,6 +40,7 @@ mod legacy;
 mod mirrors;
 mod note;
 mod noting;
+mod own_files;
 mod protection;
 mod requester;
 mod selection;
@@ -56,6 +58,7 @@ pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
 pub(crate) use history::{may_concern_mirror, purge_note};
 pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_keys, mirror_of};
+pub(crate) use own_files::{MAX_CONCURRENT_PARTS, is_own_file, without_own_files};
 pub use requester::Requester;
 pub(crate) use selection::ItemSelection;
 pub use service::SiteLedger;

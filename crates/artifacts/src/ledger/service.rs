@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::{RwLock, RwLockReadGuard};
-use straightway_cache::{CacheError, Disks, Purge};
+use straightway_cache::{CacheError, Disks, Purge, Purged};
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{
     Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
@@ -19,14 +19,16 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::by_name::UnnamedBlobs;
 use super::catch_up::{self, MemberLedger, PeerLedgerStatus};
-use super::copy::{LedgerCopy, json_line, log_write_failure};
+use super::copy::{LedgerCopy, log_write_failure};
 use super::expected::ExpectedLedgers;
 use super::follower::LogFollower;
 use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
 use super::spared;
 use super::watermark::MemberFolder;
-use crate::cluster::{CallError, ClusterLink, LedgerSyncState, MajorityMonitor, MemberAnswer};
+use crate::cluster::{
+    CallError, ClusterLink, LedgerStatus, LedgerSyncState, MajorityMonitor, MemberAnswer,
+};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
@@ -297,18 +299,19 @@ impl SiteLedger {
         Box::pin(member.commit(change)).await
     }
 
-    /// Commits a ledger change and a cache purge atomically, in the same Raft log entry. Returns the number of client-uploaded objects that
-    /// were purged.
+    /// Commits a ledger change and a cache purge atomically, in the same Raft log entry. Counts only the objects that clients have
+    /// uploaded.
     pub(crate) async fn commit_with_purge(
         &self,
         stamp: ChangeStamp,
         command: Command,
         purge: &Purge,
-    ) -> Result<u64, KeepError> {
+    ) -> Result<Purged, KeepError> {
         let member = self.member().ok_or(KeepError::STOPPING)?;
         let stamp = ChangeStamp { member: self.member_id(), ..stamp };
-        let json = json_line(&Change { stamp, action: Action::Commit(None, command) });
-        member.propose(getrandom::u64().unwrap_or_default(), &json, Some(purge)).await
+        let change = Change { stamp, action: Action::Commit(None, command) };
+        let (_, objects) = Box::pin(member.commit_with(change, Some(purge))).await?;
+        Ok(Purged { objects: objects.unwrap_or_default(), complete: objects.is_some() })
     }
 
     /// Removes the purged paths from the legacy keep records. Used in a cluster that has not migrated to a ledger yet.
@@ -322,12 +325,17 @@ impl SiteLedger {
         Ok(())
     }
 
+    /// Whether each other member that answers has a status that passes `is_fit`.
+    pub(crate) async fn are_peers(&self, is_fit: fn(&LedgerStatus) -> bool) -> bool {
+        let Some(member) = self.member() else { return true };
+        let is_unfit = |(_, peer): &(_, _)| matches!(peer, PeerLedgerStatus::Reported(status) if !is_fit(status));
+        !member.peer_statuses().await.iter().any(is_unfit)
+    }
+
     /// Whether all other reachable members have an up-to-date ledger. Background changes are postponed until then. A member that is still
     /// downloading the ledger would miss such a change, and its clients would have to wait while it catches up.
     pub(crate) async fn are_peers_current(&self) -> bool {
-        let Some(member) = self.member() else { return true };
-        let is_outdated = |(_, peer): &(u64, PeerLedgerStatus)| matches!(peer, PeerLedgerStatus::Reported(status) if status.standing != LedgerSyncState::Current);
-        !member.peer_statuses().await.iter().any(is_outdated)
+        self.are_peers(|status| status.standing == LedgerSyncState::Current).await
     }
 
     /// Removes the legacy keep records (an earlier release's eviction protection) from the Raft log. The ledger replaces them, so this does
@@ -400,9 +408,7 @@ impl SiteLedger {
 
     /// Fails if a member runs a release that would ask the service for an own image or package.
     pub(crate) async fn require_own_packages(&self) -> Result<(), KeepError> {
-        let Some(member) = self.member() else { return Ok(()) };
-        let is_older = |(_, peer): &(_, _)| matches!(peer, PeerLedgerStatus::Reported(status) if !status.has_own_packages);
-        if member.peer_statuses().await.iter().any(is_older) {
+        if !self.are_peers(|status| status.has_own_packages).await {
             return Err(KeepError::Busy(
                 "own images and packages cannot be imported until all members run this release; upgrade the others",
             ));

@@ -44,11 +44,12 @@ pub(crate) fn tag_changes(catalog: &Catalog, command: &Command) -> TagChanges {
             forecast.cleared = tags;
             forecast.removed_names.extend(&removal.repositories);
             forecast.release(&removal.holds);
-            forecast.purge(remove::purges_of(removal));
+            forecast.purge(remove::purges_of(removal), false);
         }
-        Command::Purge { purges, tagged_keys } => {
-            forecast
-                .purge(purges.iter().cloned().chain(tagged_keys.iter().cloned().map(Purge::Key)));
+        Command::Purge { purges, tagged_keys }
+        | Command::PurgeSparingOwn { purges, tagged_keys } => {
+            let purges = purges.iter().cloned().chain(tagged_keys.iter().cloned().map(Purge::Key));
+            forecast.purge(purges, matches!(command, Command::PurgeSparingOwn { .. }));
         }
         _ => {}
     }
@@ -78,10 +79,12 @@ impl<'a> Forecast<'a> {
         }
     }
 
-    fn purge(&mut self, purges: impl Iterator<Item = Purge>) {
+    fn purge(&mut self, purges: impl Iterator<Item = Purge>, spares_own: bool) {
         let purges: Vec<_> = purges.collect();
         for (id, purge_set) in purge::by_item(self.catalog, purges.iter().cloned()) {
-            self.reduce(&id, |item| item.drop_files(|file| purge_set.covers(file)));
+            if !(spares_own && purge::is_own(self.catalog, &id)) {
+                self.reduce(&id, |item| item.drop_files(|file| purge_set.covers(file)));
+            }
         }
         let tags_by_key = &self.catalog.indexes().tags_by_key;
         for tag in purges.iter().flat_map(|purge| tags_by_key.purge_candidates(purge)) {

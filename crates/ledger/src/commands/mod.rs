@@ -13,7 +13,7 @@ pub(crate) use forecast::tag_changes;
 pub(crate) use observed_tags::drop_stale_tags;
 pub use prune::PruneObstacle;
 pub(crate) use prune::find_obstacle;
-pub(crate) use purge::{may_affect_ledger, purged_items};
+pub(crate) use purge::{covered_items, covers_own_file, may_affect_ledger};
 pub(crate) use report::PendingHistoryEntry;
 
 use crate::catalog::Catalog;
@@ -40,6 +40,7 @@ pub(crate) fn check(
 }
 
 pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, time_ms: u64) {
+    let spares_own = matches!(command, Command::PurgeSparingOwn { .. });
     match command {
         Command::Add { additions, as_of, addresses, .. } => {
             add::add(catalog, additions, &as_of, change, time_ms);
@@ -51,11 +52,13 @@ pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, tim
         }
         Command::Release(holds) => remove::release(catalog, &holds),
         Command::Remove(removal) => remove::remove(catalog, removal),
-        Command::Purge { purges, tagged_keys } => {
+        Command::Purge { purges, tagged_keys }
+        | Command::PurgeSparingOwn { purges, tagged_keys } => {
             catalog.effects.discards.extend(purges.iter().cloned().map(Discard::Purge));
             purge::purge(
                 catalog,
                 purges.into_iter().chain(tagged_keys.into_iter().map(Purge::Key)),
+                spares_own,
             );
         }
         Command::Retag(purge_tags) => purge::retag(catalog, &purge_tags, change),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::{Catalog, EditScope};
 use crate::index::KeyUser;
 use crate::names::{ItemId, Text};
-use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
+use crate::state::{ChangeId, Discard, File, FileRole, Item, Purge, Revocation, stems_of};
 
 /// Maximum number of credential revocations that the ledger retains, so that a cache that missed them can apply them later.
 const MAX_REVOCATIONS: usize = 4096;
@@ -15,14 +15,27 @@ pub(crate) fn may_affect_ledger(catalog: &Catalog, purge: &Purge) -> bool {
         || catalog.indexes().tags_by_key.purge_candidates(purge).next().is_some()
 }
 
-/// Returns the items that would lose at least one file to `purges`.
-pub(crate) fn purged_items(
+/// Whether `purge` may cover a response that belongs to an own version.
+pub(crate) fn covers_own_file(catalog: &Catalog, purge: &Purge) -> bool {
+    catalog.indexes().own_versions.len() > 0
+        && affected_key_users(catalog, purge)
+            .any(|user| matches!(user, KeyUser::Item(id) if is_own(catalog, &id)))
+}
+
+pub(super) fn is_own(catalog: &Catalog, id: &ItemId) -> bool {
+    catalog.item(id).is_some_and(Item::is_own)
+}
+
+/// Returns the items of which `purges` cover a file. The pages of an own version do not count, because they are made from its record.
+pub(crate) fn covered_items(
     catalog: &Catalog,
     purges: impl IntoIterator<Item = Purge>,
 ) -> impl Iterator<Item = ItemId> {
     by_item(catalog, purges).into_iter().filter_map(move |(id, purges)| {
-        let loses_file = catalog.item(&id)?.all_files().any(|file| purges.covers(file));
-        loses_file.then_some(id)
+        let item = catalog.item(&id)?;
+        let mut files =
+            item.all_files().filter(|file| !item.is_own() || file.role != FileRole::Document);
+        files.any(|file| purges.covers(file)).then_some(id)
     })
 }
 
@@ -53,7 +66,11 @@ fn assign_to_key_users(
     }
 }
 
-pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purge>) {
+pub(super) fn purge(
+    catalog: &mut Catalog,
+    purges: impl IntoIterator<Item = Purge>,
+    spares_own: bool,
+) {
     let mut by_user = BTreeMap::<KeyUser, PurgeSet>::new();
     let mut tags = BTreeSet::new();
     for purge in purges {
@@ -65,6 +82,7 @@ pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purg
     }
     for (user, purges) in by_user {
         match user {
+            KeyUser::Item(id) if spares_own && is_own(catalog, &id) => {}
             KeyUser::Item(id) => catalog.reduce_item(&id, EditScope::All, |item| {
                 item.drop_files(|file| purges.covers(file));
             }),

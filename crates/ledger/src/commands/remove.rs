@@ -80,7 +80,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
         });
     }
     release(catalog, &removal.holds);
-    purge(catalog, purges_of(&removal));
+    purge(catalog, purges_of(&removal), false);
     let stem_discards = keys.difference(&removal.spared_stems).cloned().map(Discard::Stem);
     catalog.effects.discards.extend(stem_discards.chain(removal.discards));
 }

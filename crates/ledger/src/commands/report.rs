@@ -27,7 +27,7 @@ impl PendingHistoryEntry {
             Command::Expire(_) => HistoryAction::Expired,
             Command::Remove(removal) if removal.is_pruning => HistoryAction::Pruned,
             Command::Remove(_) => HistoryAction::Removed,
-            Command::Purge { .. } => HistoryAction::Purged,
+            Command::Purge { .. } | Command::PurgeSparingOwn { .. } => HistoryAction::Purged,
             _ => return None,
         };
         Some(Self::new(action))

@@ -1,4 +1,4 @@
-//! A purge removes what it names in any case, but frees no own name.
+//! A purge removes what it names in any case, but frees no own name. One that spares own versions leaves them as they are.
 use straightway_ledger::{Addition, Command, Discard, FileRole, Purge};
 
 use crate::kit::{Options as _, Site, id, item, purging, repository};
@@ -62,6 +62,31 @@ fn an_own_name_and_its_tags_outlast_any_purge() {
     site.run(purging(prefix("")));
     assert!(site.is_own_name(&repository("m")) && site.protected().is_empty() && !site.has("n@1"));
     assert_eq!(site.main_of("m"), ["1"]);
+}
+
+#[test]
+fn a_sparing_purge_takes_only_the_versions_of_the_service() {
+    for purge in [prefix(""), key("#manifest"), Purge::Tag("tag-manifest".into())] {
+        let mut site = Site::with(1, [image("m@1").own(), image("n@1")]);
+        let before = site.item(&id("m@1")).cloned();
+        assert!(site.has_own_file_in(&purge));
+        let command = Command::PurgeSparingOwn {
+            purges: vec![purge],
+            tagged_keys: vec!["m@1/layer#name".into()],
+        };
+        assert!(site.tag_changes(&command).listed.iter().all(|change| change.name.ends_with(":n")));
+        let effects = site.run(command);
+        assert_eq!(site.item(&id("m@1")), before.as_ref());
+        assert!(effects.reduced.into_keys().eq([id("n@1")]) && !site.has("n@1"));
+        assert_eq!(site.main_of("m"), ["1"]);
+    }
+}
+
+#[test]
+fn the_page_of_an_own_version_is_not_named_as_one_of_its_files() {
+    let site = Site::with(1, [image("m@1").own(), image("n@1")]);
+    assert_eq!(site.items_covered_by([key("m@1/list"), key("n@1/list")]), [id("n@1")]);
+    assert!(!site.has_own_file_in(&prefix("n@")) && !site.has_own_file_in(&key("m@1/layers")));
 }
 
 #[test]

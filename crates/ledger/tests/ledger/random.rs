@@ -47,7 +47,8 @@ fn command() -> impl Strategy<Value = Command> {
         8 => prop::collection::vec(addition(), 1..3).prop_map(adding),
         1 => (version_name(), owner()).prop_map(|(name, owner)| Command::Release(vec![HoldSelector::One(id(&name), owner)])),
         2 => version_name().prop_map(|name| Command::Remove(Removal { items: vec![id(&name)], ..Removal::default() })),
-        1 => purged_keys.prop_map(|key| purging(Purge::Key(key.into()))),
+        1 => purged_keys.clone().prop_map(|key| purging(Purge::Key(key.into()))),
+        1 => purged_keys.prop_map(|key| Command::PurgeSparingOwn { purges: vec![Purge::Key(key.into())], tagged_keys: Vec::new() }),
         1 => version_name().prop_map(|name| Command::Forget { items: vec![id(&name)], as_of: VersionVector::default() }),
     ]
 }

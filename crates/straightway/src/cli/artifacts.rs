@@ -284,7 +284,9 @@ pub(super) async fn remove(
         };
     MissingMembers::new(removal.missing_members.clone())
         .warn("all removed, so repeat the command when it is back");
-    if removal.removed.is_empty() && removal.purged == 0 && removal.missing_members.is_empty() {
+    let has_matches =
+        !removal.removed.is_empty() || removal.purged > 0 || !removal.kept.spared.is_empty();
+    if !has_matches && removal.missing_members.is_empty() {
         eprintln!(
             "warning: no member that answers has {name}; the others remove it when they return"
         );

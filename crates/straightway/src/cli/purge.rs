@@ -133,7 +133,8 @@ impl PurgeArgs {
             })?;
         }
         tag_changes::report(global, &kept_names.tags);
-        if purged_count == 0 && is_complete && kept_names.is_empty() {
+        if purged_count == 0 && is_complete && kept_names.is_empty() && kept_names.spared.is_empty()
+        {
             report_no_match(global, &input, name)?;
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Asks for confirmation before a command deletes kept (eviction-protected) artifacts, and lists them afterwards. Prints to standard error,
 //! because scripts parse standard output.
+use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use rustix::process::getpgrp;
@@ -63,10 +64,15 @@ pub(super) async fn confirm_deletion(
     Ok(())
 }
 
-/// Prints a warning that lists the kept (eviction-protected) artifacts that the command deleted, if any.
+/// Prints a warning that lists the kept (eviction-protected) artifacts that the command deleted, and the own versions that it spared.
 pub(super) fn report_deleted(kept_names: &KeptNames) {
     if !kept_names.is_empty() {
         print_kept("warning: this has removed", kept_names);
+    }
+    if !kept_names.spared.is_empty() {
+        let versions = count_with_noun(kept_names.spared_total, "own version");
+        eprintln!("this has spared {versions}, which only rm of a name removes:");
+        print_names(&kept_names.spared, kept_names.unnamed_spared());
     }
 }
 
@@ -75,12 +81,16 @@ fn print_kept(prefix: &str, kept_names: &KeptNames) {
         "{prefix} {}, wholly or in part:",
         count_with_noun(kept_names.total, "kept artifact")
     );
-    for name in &kept_names.names {
+    print_names(&kept_names.names, kept_names.unnamed());
+}
+
+fn print_names(names: &BTreeSet<String>, unnamed: usize) {
+    for name in names {
         // Redact only names with a query string. Those are URL paths, the only names that can contain a secret signature.
         let name = if name.contains('?') { redacted_key(name) } else { name.clone() };
         eprintln!("  {}", escape_controls(&name));
     }
-    if kept_names.unnamed() > 0 {
-        eprintln!("  and {} more", kept_names.unnamed());
+    if unnamed > 0 {
+        eprintln!("  and {unnamed} more");
     }
 }

@@ -80,8 +80,8 @@ pub(super) fn is_in_allow_clients(exchange: &Exchange, route: &Route) -> Option<
 
 /// Checks that the request may purge the response cached for `target`. The token needs write permission for the target's path. On a mirror,
 /// the path alone does not identify the resource, because the query can select another upstream host. So if the resource has aliases (paths
-/// that refer to it), the token also needs write permission for one alias. At a route with own names, such a token is a publisher's, who must
-/// not destroy the only copy of a release.
+/// that refer to it), the token also needs write permission for one alias. At a route with own names, such a token is a publisher's, which
+/// may not purge.
 pub(super) fn authorize_purge(
     node: &NodeState,
     headers: &HeaderMap,

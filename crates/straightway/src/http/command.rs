@@ -198,6 +198,12 @@ async fn remove(
     }
     let report =
         purge::purge(node, Purge::Key(key), requester(node, headers, exchange.client_ip())).await?;
+    if let Some(version) = report["spared"][0].as_str() {
+        let detail = format!(
+            "this is a file of the own version {version}, so it stays; give that name to remove the version"
+        );
+        return Err(Problem::new(StatusCode::CONFLICT, detail));
+    }
     // Report success for an incomplete purge even if nothing was removed, because an unreachable cluster member may have had the object.
     if report["purged"] != 0 || report["complete"] == false {
         let has_kept = report.get("kept").or(report.get("tag_changes")).is_some();

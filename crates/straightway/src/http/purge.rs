@@ -111,6 +111,10 @@ pub(crate) async fn purge(
     drop(count_done_tx);
     let (upload_count, kept_names) =
         purge_task.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
+    if !kept_names.spared.is_empty() {
+        let remaining = node.objects.count_responses(&count_target).await;
+        count.total = count.total.saturating_sub(remaining.total);
+    }
     count.total += upload_count.total;
     count.is_partial |= upload_count.is_partial;
     Ok(result_document(&count, &kept_names))

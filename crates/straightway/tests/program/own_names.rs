@@ -17,7 +17,7 @@ const ANY: &str = "py3-none-any";
 type Archive = (String, Vec<u8>);
 
 /// Reserves the names that begin with `acme` at each route.
-fn reserving(routes: &str) -> String {
+pub(crate) fn reserving(routes: &str) -> String {
     let routes = routes.replace('"', "'");
     let rules_for = |kind| match kind {
         "npm" => "own_names = ['acme*', '@acme/*']\n",
@@ -46,7 +46,7 @@ fn try_import(site: &Site, archives: &[&Archive]) -> Output {
 }
 
 #[track_caller]
-fn import(site: &Site, archives: &[&Archive]) {
+pub(crate) fn import(site: &Site, archives: &[&Archive]) {
     let output = try_import(site, archives);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
@@ -57,16 +57,16 @@ fn assert_refused(output: &Output, advice: &str) {
     assert!(!output.status.success() && error.contains(advice), "{error}");
 }
 
-fn wheel_path((name, _): &Archive) -> String {
+pub(crate) fn wheel_path((name, _): &Archive) -> String {
     format!("/pypi/packages/{name}")
 }
 
-fn tarball_path((name, _): &Archive) -> String {
+pub(crate) fn tarball_path((name, _): &Archive) -> String {
     format!("/npm/acme/-/{name}")
 }
 
 /// Exports an image from a site that does not reserve its name.
-fn built_image() -> (Release, Vec<u8>) {
+pub(crate) fn built_image() -> (Release, Vec<u8>) {
     let services = Services::start();
     let builder = Site::connected(&services.routes());
     services.publish(Source::Registry, "acme");
@@ -75,6 +75,22 @@ fn built_image() -> (Release, Vec<u8>) {
     builder.warm(&image.artifact(), &[]);
     let bundle = fs::read(builder.export(&[&image.artifact()])).unwrap();
     (image, bundle)
+}
+
+/// Damages the files at these paths, so that the node drops them.
+pub(crate) fn lose(site: &mut Site, files: &[(&str, &[u8])]) {
+    site.restart_with_cache(|cache| {
+        for (_, bytes) in files {
+            for offset in memchr::memmem::find_iter(cache, bytes).collect::<Vec<_>>() {
+                cache[offset] ^= 1;
+            }
+        }
+    });
+    for (path, _) in files {
+        wait_until("the file is dropped", || {
+            site.client().get(path).is_ok_and(|answer| answer.status != 200)
+        });
+    }
 }
 
 fn reasons(site: &Site) -> String {
@@ -339,11 +355,11 @@ fn prune_takes_own_packages_only_by_their_whole_name() {
 #[test]
 fn a_lost_file_stays_on_its_page_and_is_not_fetched() {
     let services = Services::start();
-    let site = Site::connected(&reserving(&services.routes()));
+    let mut site = Site::connected(&reserving(&services.routes()));
     services.publish(Source::Npm, "acme");
     let own = tarball("acme", "1.0.0", b"own");
     import(&site, &[&own]);
-    site.run(&["purge", "--all", "--yes"]);
+    lose(&mut site, &[(&tarball_path(&own), &own.1)]);
     assert_eq!(["/npm/acme", &tarball_path(&own)].map(|path| site.get(path).status), [200, 504]);
     import(&site, &[&own]);
     assert_eq!(site.get(&tarball_path(&own)).body, own.1);

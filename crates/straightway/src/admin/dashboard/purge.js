@@ -48,16 +48,18 @@ async function purge(wanted, soft) {
   $("confirm-yes").disabled = true;
   let [purged, isComplete] = [0, true];
   let kept = 0;
+  let spared = 0;
   try {
     if (!soft) await lookAgain(wanted);
     for (const what of wanted) {
       const answer = await ask("/api/purge", { method: "POST", body: soft ? { ...what, soft } : what });
       purged += answer.purged;
       kept += answer.kept_total ?? 0;
+      spared += answer.spared_total ?? 0;
       isComplete &&= answer.complete !== false;
     }
     $("confirm").close();
-    tell(`${number(purged)}${isComplete ? "" : " or more"} ${soft ? "marked as stale" : "purged"}${kept ? `, with files of ${count(kept, "kept artifact")}` : ""}`);
+    tell(`${number(purged)}${isComplete ? "" : " or more"} ${soft ? "marked as stale" : "purged"}${kept ? `, with files of ${count(kept, "kept artifact")}` : ""}${spared ? `; ${count(spared, "own version")} spared` : ""}`);
     listener();
   } catch (error) {
     // The dialog may have been closed while the node worked.
