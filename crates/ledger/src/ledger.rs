@@ -284,6 +284,11 @@ impl Ledger {
         self.catalog.indexes().keys.users(key).next().is_some()
     }
 
+    /// Whether the response with the cache key `key` belongs to a file of a lease.
+    pub fn is_leased(&self, key: &str) -> bool {
+        self.catalog.indexes().keys.users(key).any(|user| user.lease().is_some())
+    }
+
     /// Returns the files of all items to which the response with the cache key `key` belongs.
     pub fn files_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a File> {
         let items = self.catalog.indexes().keys.users(key).filter_map(|user| match user {

@@ -152,6 +152,27 @@ impl Artifacts {
             || tagged_keys.iter().any(|key| is_own_file(&ledger, key))
     }
 
+    /// Permits a client to replace or remove the object `key` while the returned guard lives. On a single node, objects and responses
+    /// share their keys.
+    ///
+    /// # Errors
+    /// [`KeepError::Conflict`] if the key belongs to an own version, or to a running command that may be publishing one.
+    pub async fn permit_write(&self, key: &str) -> Result<Option<impl Drop + Send>, KeepError> {
+        if self.keeps.cluster().is_some() || !ResponseStore::is_response_key(key) {
+            return Ok(None);
+        }
+        let freeze_guard = self.ledger.copy.freeze().await;
+        let ledger = self.ledger.read();
+        let reason = if is_own_file(&ledger, key) {
+            "this key belongs to an own version, which only rm of its name removes"
+        } else if ledger.is_leased(key) {
+            "a running import or warm needs this key; try again when it has ended"
+        } else {
+            return Ok(Some(freeze_guard));
+        };
+        Err(KeepError::Conflict(reason.to_owned()))
+    }
+
     fn touches_ledger(&self, purges: &[ledger::Purge], tagged_keys: &[String]) -> bool {
         let ledger = self.ledger.read();
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
