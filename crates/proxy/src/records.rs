@@ -39,6 +39,9 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether the response with the cache key `key` belongs to a file that a finished command has stored and kept. Does not wait.
     fn is_held(&self, key: &str) -> bool;
 
+    /// Whether the response `key`, or one whose key begins with `key#`, belongs to an own version. Does not wait.
+    fn has_own_file_at(&self, key: &str) -> bool;
+
     /// Returns the recorded versions of the repository `name`, across all mirrors of its service type (such as all PyPI mirrors).
     fn records<'a>(
         &'a self,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use straightway_ledger::{ItemId, Ledger, MirrorId, RepositoryId};
+use straightway_ledger::{ItemId, Ledger, MirrorId, Purge, RepositoryId};
 use straightway_mirrors::ArtifactName;
 
 use straightway_proxy::keep::Completeness;
@@ -189,6 +189,10 @@ impl RecordSource for Artifacts {
     fn is_held(&self, key: &str) -> bool {
         let ledger = self.ledger.read();
         ledger.files_of(key).any(|file| file.stored.body && ledger.is_held(&file.key))
+    }
+
+    fn has_own_file_at(&self, key: &str) -> bool {
+        self.ledger.read().has_own_file_in(&Purge::Prefix(format!("{key}#").into()))
     }
 
     fn records<'a>(

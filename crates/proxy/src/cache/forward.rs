@@ -118,6 +118,8 @@ impl HttpCache {
                 request.route.prefixes_changed_by(request.original.path_and_query.path());
             join_all(changed_prefixes.iter().map(|prefix| self.mark_mutable_stale(prefix))).await;
         }
+        // Another route may lead to the same origin, and a `Location` may name any URL. The origin knows nothing of own files.
+        keys.retain(|key| !self.has_own_file_at(key));
         let mut purge_count = 0;
         for key in &keys {
             purge_count += self.invalidate(key).await;

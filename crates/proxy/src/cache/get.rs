@@ -61,7 +61,10 @@ impl HttpCache {
         request: &Arc<ProxyRequest>,
         extensions: impl FnOnce() -> Extensions,
     ) -> ResponseResult {
-        if !request.route.settings.cache {
+        // A plain route to a mirror's origin has the same keys, and would replace an own file by the origin's answer.
+        if !request.route.settings.cache
+            || request.route.preset().is_none() && self.has_own_file_at(request.key())
+        {
             return self.bypass(request, Forward::Bypass, extensions()).await;
         }
         if request.stripe_role.is_control() {

@@ -94,6 +94,11 @@ impl HttpCache {
         self.record_source.get()?.upgrade()
     }
 
+    pub(super) fn has_own_file_at(&self, key: &str) -> bool {
+        self.record_source()
+            .is_some_and(|source| source.may_have_own_names() && source.has_own_file_at(key))
+    }
+
     /// Removes the responses stored under `key`, and prevents running fetches from storing new ones. Returns how many times this call
     /// incremented the node's purge counter. If the counter grew by more, the caller knows that another purge ran concurrently.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
