@@ -360,6 +360,12 @@ impl Ledger {
         commands::covers_own_file(&self.catalog, purge)
     }
 
+    /// Prepares a `command` that sets or releases holds at `time_ms`, so that it leaves each own version kept for as long as
+    /// [its publisher](Item::is_published_by) has asked.
+    pub fn spare_own_holds(&self, command: &mut Command, time_ms: u64) {
+        commands::spare_own_holds(&self.catalog, command, time_ms);
+    }
+
     /// Returns the credential revocations that a ledger copy at `position` has not yet applied.
     pub fn revocations_unknown_to(
         &self,

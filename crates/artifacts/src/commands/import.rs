@@ -362,11 +362,6 @@ impl Artifacts {
                 RecordReason::Imported,
             );
             addition.files = paths.files.into_values().collect();
-            // The right to publish includes none to end a keep.
-            let hold = hold.filter(|hold| {
-                matches!(request.rights, ImportRights::All)
-                    || !is_held_longer(&self.keeps.ledger.read(), &addition.item, hold)
-            });
             let lock_additions = hold
                 .as_ref()
                 .map(|hold| lock_holds(&self.keeps.ledger.read(), &addition.item, hold, locks));
@@ -477,10 +472,7 @@ fn lock_holds(
 
 /// Whether the owner of `hold` already keeps `id` beyond its end.
 fn is_held_longer(ledger: &Ledger, id: &ItemId, hold: &NewHold) -> bool {
-    let end = hold.length_ms.map_or(HoldEnd::Never, |length_ms| HoldEnd::At {
-        time_ms: now_ms().saturating_add(length_ms),
-        length_ms,
-    });
+    let end = HoldEnd::after(now_ms(), hold.length_ms);
     let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
     holds.any(|existing_hold| existing_hold.owner == hold.owner && existing_hold.end > end)
 }

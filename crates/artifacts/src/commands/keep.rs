@@ -218,7 +218,8 @@ impl Artifacts {
             let clocks_ms = self.ledger.member_clocks_ms().await;
             time_ms = clocks_ms.get(clocks_ms.len() / 2).copied().unwrap_or(time_ms);
         }
-        let command = additions.into_command();
+        let mut command = additions.into_command();
+        self.ledger.read().spare_own_holds(&mut command, time_ms);
         let tags = match source {
             TagSource::Bundle => lease.commit(time_ms, command, HistoryNote::default()).await?,
             TagSource::Mirror => match self.commit_keep(lease, time_ms, command.clone()).await {

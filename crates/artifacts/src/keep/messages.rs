@@ -144,6 +144,9 @@ pub struct KeepSummary {
     pub paths: usize,
     /// The total length of the keep's files in bytes.
     pub bytes: u64,
+    /// Whether it is an own version, which a release leaves kept for as long as its publisher has asked.
+    #[serde(rename = "own", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_own: bool,
     /// Set if some of the keep's files have too few replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<ReplicaShortage>,

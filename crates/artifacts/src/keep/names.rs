@@ -93,7 +93,9 @@ pub(super) fn holds_for_other_tags(
     let Some(released_tag) = tag_in(&parsed_name) else { return Vec::new() };
     let mut shared_holds = BTreeMap::<_, Vec<_>>::new();
     for selector in holds_released_by(ledger, name, None) {
-        if let HoldSelector::One(id, HoldOwner::Bundle(_) | HoldOwner::Exact) = &selector {
+        if let HoldSelector::One(id, owner @ (HoldOwner::Bundle(_) | HoldOwner::Exact)) = &selector
+            && !ledger.item(id).is_some_and(|item| item.is_published_by(owner))
+        {
             let holds = ledger.item(id).into_iter().flat_map(Item::holds);
             shared_holds
                 .entry(id.clone())

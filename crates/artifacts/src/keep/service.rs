@@ -169,7 +169,7 @@ impl Keeps {
 
     /// Ends the eviction protection of `name`, which is an exact version, a path, or the name that the operator originally typed. If `lock`
     /// is set, ends only the protection for the lock file with that digest. Returns summaries of the affected entries as they were before
-    /// this call.
+    /// this call. An own version stays kept for as long as its publisher has asked.
     ///
     /// # Errors
     /// Fails if the change cannot be written to the cache or committed by the cluster.
@@ -185,7 +185,7 @@ impl Keeps {
             if lock.is_none() {
                 self.hand_over_holds(name).await?;
             }
-            let (selectors, released) = {
+            let (command, released) = {
                 let ledger = self.ledger.read();
                 let selectors = holds_released_by(&ledger, &redacted(name), lock);
                 let ids: BTreeSet<_> = selectors
@@ -193,18 +193,17 @@ impl Keeps {
                     .map(|(HoldSelector::Item(id) | HoldSelector::One(id, _))| id)
                     .collect();
                 let keeps = summaries(ids.into_iter().filter_map(|id| ledger.item(id)));
-                let mut tags = ledger.tag_changes(&Command::Release(selectors.clone()));
+                let mut command = Command::Release(selectors);
+                ledger.spare_own_holds(&mut command, now_ms());
+                let mut tags = ledger.tag_changes(&command);
                 if let Some(tag) = name.parse().ok().as_ref().and_then(tag_in) {
                     tags.expect_removal(tag);
                 }
-                (selectors, KeepList { keeps, tags, warnings: Vec::new() })
+                (command, KeepList { keeps, tags, warnings: Vec::new() })
             };
-            if !selectors.is_empty() {
+            if command != Command::Release(Vec::new()) {
                 self.ledger
-                    .commit(
-                        requester.stamp(now_ms()),
-                        Action::Commit(None, Command::Release(selectors)),
-                    )
+                    .commit(requester.stamp(now_ms()), Action::Commit(None, command))
                     .await?;
                 if name == DAMAGED_LEDGER {
                     self.ledger.confirm().await;

@@ -84,6 +84,7 @@ pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
             .filter(|end_ms| *end_ms != u64::MAX),
         paths: files().count(),
         bytes: stems.into_values().fold(0, u64::saturating_add),
+        is_own: items.iter().any(|item| item.is_own()),
         shortage: None,
     }
 }

@@ -55,9 +55,13 @@ impl WarmSummary {
             format!("{} is kept {end}", display_path(&keep.name))
         });
         let released_lines = self.released.iter().flatten().map(|keep| {
-            let is_still_kept = self.still_kept.contains(&keep.name);
-            let result =
-                if is_still_kept { "has one hold less, and stays kept" } else { "is released" };
+            let result = match self.still_kept.contains(&keep.name) {
+                true if keep.is_own => {
+                    "is an own version, and stays kept as it was published; rm removes it"
+                }
+                true => "has one hold less, and stays kept",
+                false => "is released",
+            };
             format!("{} {result}", display_path(&keep.name))
         });
         kept_lines.chain(released_lines)

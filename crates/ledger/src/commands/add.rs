@@ -112,7 +112,5 @@ fn add_to_item(
 }
 
 fn start_hold(NewHold { owner, name, typed_names, length_ms }: NewHold, time_ms: u64) -> Hold {
-    let end_after =
-        |length_ms| HoldEnd::At { time_ms: time_ms.saturating_add(length_ms), length_ms };
-    Hold { owner, name, typed_names, end: length_ms.map_or(HoldEnd::Never, end_after) }
+    Hold { owner, name, typed_names, end: HoldEnd::after(time_ms, length_ms) }
 }

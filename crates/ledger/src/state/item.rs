@@ -79,6 +79,16 @@ pub enum HoldEnd {
     Never,
 }
 
+impl HoldEnd {
+    /// The end of a hold that begins at `time_ms` and lasts for `length_ms`, or else for ever.
+    pub fn after(time_ms: u64, length_ms: Option<u64>) -> Self {
+        length_ms.map_or(Self::Never, |length_ms| Self::At {
+            time_ms: time_ms.saturating_add(length_ms),
+            length_ms,
+        })
+    }
+}
+
 impl Item {
     /// Iterates over the item's files in cache key order. If a merge left several entries for a key, returns only the newest.
     pub fn files(&self) -> impl Iterator<Item = &File> {
@@ -148,6 +158,22 @@ impl Item {
     /// Whether the item was imported from a local folder, in which case its name is never requested upstream.
     pub fn is_own(&self) -> bool {
         self.records.values().any(|record| record.is_own)
+    }
+
+    /// Whether this is an own version, and the hold of `owner` is its publisher's, which only its own end or a removal may end.
+    ///
+    /// That is the hold of each import. Without one, the longest hold that is not a lock's stands in, because a model may have been kept
+    /// only after its import, and earlier releases let other holds replace that of an import.
+    pub fn is_published_by(&self, owner: &HoldOwner) -> bool {
+        let is_import = |owner: &HoldOwner| matches!(owner, HoldOwner::Bundle(_));
+        if !self.is_own() {
+            return false;
+        }
+        if self.holds().any(|hold| is_import(&hold.owner)) {
+            return is_import(owner);
+        }
+        let holds = self.holds().filter(|hold| !matches!(hold.owner, HoldOwner::Lock(_)));
+        holds.max_by_key(|hold| hold.end).is_some_and(|longest| longest.owner == *owner)
     }
 
     /// Whether this site has made the version from a folder.

@@ -7,6 +7,7 @@ mod holds;
 mod kit;
 mod merging;
 mod mirrors;
+mod own_holds;
 mod preconditions;
 mod pruning;
 mod purges;

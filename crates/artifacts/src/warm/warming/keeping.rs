@@ -220,9 +220,10 @@ impl WarmRun<'_> {
         let released_names: HashSet<_> = released_keeps.iter().map(|keep| &keep.name).collect();
         let still_kept: Vec<_> =
             remaining_keeps.iter().filter(|keep| released_names.contains(&keep.name)).collect();
-        if let Some(first) = still_kept.first() {
-            let suffix = if still_kept.len() > 1 {
-                format!(" and {} more stay", still_kept.len() - 1)
+        let held_by_others: Vec<_> = still_kept.iter().filter(|keep| !keep.is_own).collect();
+        if let Some(first) = held_by_others.first() {
+            let suffix = if held_by_others.len() > 1 {
+                format!(" and {} more stay", held_by_others.len() - 1)
             } else {
                 " stays".to_owned()
             };
