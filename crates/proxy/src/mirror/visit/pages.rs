@@ -5,7 +5,7 @@
 //! | working | the service's versions, plus kept versions, with the digests of the kept files |
 //! | failing | the versions on the cached page, plus recorded versions |
 //! | not contacted (`--offline`) | cached and recorded versions whose files are stored |
-//! | never asked (an own name) | the own versions |
+//! | never asked (an own name) | the own versions that are kept or still stored |
 //!
 //! A [`PagePlan`] names the inputs of a page. It is cheap, and is made again whenever the cache changes. The page itself is made again only
 //! if its plan has changed.
@@ -83,16 +83,22 @@ impl MirrorHandler<'_> {
         let make_plan = async move {
             let mut versions = versions.await;
             versions.retain(|record| page.lists(&record.artifact));
-            let addition = |StoredRecord { artifact, tags, .. }: &StoredRecord| {
-                let links =
-                    artifact.files.iter().map(|file| base.clone() + &artifact.path_of(file));
-                PageAddition {
-                    record: artifact.clone(),
-                    tags: tags.keys().cloned().collect(),
-                    links: links.enumerate().collect(),
-                }
+            let links_of = |record: &StoredRecord| -> Vec<_> {
+                let artifact = &record.artifact;
+                artifact.files.iter().map(|file| base.clone() + &artifact.path_of(file)).collect()
             };
-            let additions = versions.into_iter().map(addition).collect();
+            let unkept = versions.iter().copied().filter(|record| !record.is_kept);
+            let stored_by_link =
+                self.check_links_stored(records, unkept.flat_map(links_of).collect()).await;
+            let mut additions = Vec::new();
+            for record in versions {
+                let mut links: Vec<_> = links_of(record).into_iter().enumerate().collect();
+                links.retain(|(_, link)| stored_by_link.get(link) != Some(&false));
+                if !links.is_empty() {
+                    let tags = record.tags.keys().cloned().collect();
+                    additions.push(PageAddition { record: record.artifact.clone(), tags, links });
+                }
+            }
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::Override) };
             Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
         };

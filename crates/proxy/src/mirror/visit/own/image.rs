@@ -1,5 +1,5 @@
 //! Answers for an own image.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::header::CACHE_CONTROL;
 use percent_encoding::percent_decode_str;
@@ -26,8 +26,12 @@ impl OwnVisit<'_> {
         };
         match endpoint {
             "tags" => {
-                let versions = listed_versions(records).await;
-                let tags = versions.iter().flat_map(|record| record.tags.keys()).cloned().collect();
+                let mut tags = BTreeSet::new();
+                for record in listed_versions(records).await {
+                    if record.is_kept || records.version(&record.artifact.version).await.is_some() {
+                        tags.extend(record.tags.keys().cloned());
+                    }
+                }
                 let node_path = self.reader.client_request.original.path_and_query.path();
                 Ok(self.respond(tag_list(name, &tags, node_path, query)))
             }

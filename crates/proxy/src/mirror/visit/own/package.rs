@@ -1,4 +1,5 @@
-//! Answers for an own package. Its page lists lost files too, so that an install fails in place of taking an older version.
+//! Answers for an own package. Its page lists the lost files of kept versions too, so that an install fails in place of taking an older
+//! version. A version that is no longer kept goes with its files.
 use percent_encoding::percent_decode_str;
 use straightway_caching::Forward;
 use straightway_mirrors::{Digest, StorageForm};
@@ -38,6 +39,7 @@ impl OwnVisit<'_> {
             .decode_utf8_lossy();
         let mut versions = own_versions(records);
         versions.retain(|record| record.artifact.files.iter().any(|file| file.name == name));
+        let is_kept = versions.iter().any(|record| record.is_kept);
         let Some((record, file)) = records.file_at(versions, place) else {
             return Ok(self.not_found(NOT_FOUND_MESSAGE));
         };
@@ -49,6 +51,10 @@ impl OwnVisit<'_> {
             let digest = parse_header::<Digest>(stored.head.headers(), &DIGEST_HEADER);
             !stored.head.status().is_success() || digest.as_ref() == Some(&file.digest)
         });
-        Ok(self.send_file(stored.ok_or(OriginError::OwnName)?, place))
+        match stored {
+            Some(stored) => Ok(self.send_file(stored, place)),
+            None if is_kept => Err(OriginError::OwnName.into()),
+            None => Ok(self.not_found(NOT_FOUND_MESSAGE)),
+        }
     }
 }
