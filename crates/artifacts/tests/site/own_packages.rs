@@ -7,7 +7,7 @@ mod run;
 
 use straightway_testing::rounds;
 
-use self::model::{Action, Answer};
+use self::model::{Action, Answer, Slip};
 use self::run::{Step, Trouble, run};
 use crate::scenario::transfer::Medium;
 use crate::scenario::{Activation, CatchUp, Setup};
@@ -84,6 +84,44 @@ fn the_removal_of_a_strangers_version_leaves_no_own_one_unkept() {
     for events in [4, 3, 5].into_iter().take(rounds(1, 3)) {
         let race = Step::Interrupt(0, Action::Remove(TARBALL), events, publication);
         passes(2, &[Step::Pull(1, TARBALL, true), RESERVE, race, Step::TryBackup(0)]);
+    }
+}
+
+#[test]
+fn no_purge_or_keep_takes_an_own_version() {
+    for (members, kind) in [(1, Kind::Image), (2, Kind::Npm), (3, Kind::Wheel), (3, Kind::Image)]
+        .into_iter()
+        .take(rounds(2, 4))
+    {
+        let [release, _] = kind.releases();
+        let mut steps = vec![RESERVE, publish(0, release, Build::First)];
+        steps.extend(Slip::ALL.map(|slip| Step::Run(1, Action::Slip(release, slip))));
+        steps.extend([Step::Flood, Step::TryBackup(0)]);
+        passes(members, &steps);
+    }
+}
+
+#[test]
+fn a_purge_spares_a_version_that_is_published_while_it_runs() {
+    let purge = Action::Slip(TARBALL, Slip::PurgeAll);
+    let publication = Action::Publish(TARBALL, Build::First);
+    for events in (1..8).step_by(rounds(4, 1)) {
+        passes(2, &[RESERVE, Step::Interrupt(0, purge, events, Trouble::Run(1, publication))]);
+    }
+}
+
+#[test]
+fn a_purge_spares_a_version_that_is_being_published_again() {
+    let purge = Trouble::Run(1, Action::Slip(TARBALL, Slip::PurgeAll));
+    let publication = Action::Publish(TARBALL, Build::First);
+    for members in [1, 3].into_iter().take(rounds(1, 2)) {
+        let mut steps = vec![RESERVE, Step::Run(0, publication)];
+        steps.extend(
+            (1..30)
+                .step_by(rounds(6, 1))
+                .map(|events| Step::Interrupt(0, publication, events, purge)),
+        );
+        passes(members, &steps);
     }
 }
 

@@ -42,6 +42,7 @@ mod origin_logins;
 mod origins;
 mod own_names;
 mod own_packages;
+mod own_versions;
 mod probe;
 #[path = "../process/mod.rs"]
 mod process;

@@ -228,9 +228,18 @@ impl Node {
     ) -> CommandResult<Vec<KeepSummary>> {
         let is_gated = target.versions()[0].repository == Repository::Gated;
         let hub_login = is_gated.then_some(HeaderValue::from_static(OPERATOR_LOGIN));
+        self.warm_targets(self.targets(target)?, hub_login, time).await
+    }
+
+    pub(crate) async fn warm_targets(
+        &self,
+        targets: Vec<WarmTarget>,
+        hub_login: Option<HeaderValue>,
+        time: Option<KeepDuration>,
+    ) -> CommandResult<Vec<KeepSummary>> {
         let options = WarmOptions { hub_login, jobs: 4, ..WarmOptions::default() };
         let failures = Failures::default();
-        let mut warming = WarmRun::new(self, self.targets(target)?, &options, &failures);
+        let mut warming = WarmRun::new(self, targets, &options, &failures);
         match time {
             Some(time) => {
                 warming.run_with_keep(self, time, Box::pin(std::future::pending())).await?;
@@ -292,6 +301,12 @@ impl Node {
         }
     }
 
+    /// `purge --prefix` with the beginning of a name.
+    pub(crate) async fn purge_names(&self, beginning: &str) -> CommandResult<()> {
+        let name = self.artifacts.parse_required_name(beginning, true)?;
+        Ok(self.artifacts.remove(&name, false, &REQUESTER).await.map(drop)?)
+    }
+
     pub(crate) async fn purge_softly(&self, what: Purge) -> CommandResult<()> {
         Ok(self.artifacts.purge_softly(what).await?)
     }
@@ -319,11 +334,14 @@ impl Node {
     }
 
     pub(crate) fn prefix_of(&self, version: Version) -> Purge {
-        let path = self.path_for(version.repository, &version.files()[0].path);
+        Purge::Prefix(self.key_at(&self.path_for(version.repository, &version.files()[0].path)))
+    }
+
+    pub(crate) fn key_at(&self, path: &str) -> String {
         let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
         let uri = parts.uri.clone();
         let request = self.proxy_request(parts).expect("a route");
-        Purge::Prefix(request.route().unnormalized_key(NODE_HOST, &uri))
+        request.route().unnormalized_key(NODE_HOST, &uri)
     }
 
     pub(crate) async fn export(

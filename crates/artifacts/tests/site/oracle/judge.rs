@@ -35,6 +35,8 @@ pub(crate) enum Invariant {
     TagsArePrinted,
     /// A published file gets other bytes only after its removal.
     PublishedFilesStay,
+    /// An own version stays kept and served until `rm`, a `prune` that names it, or the end that its publisher has given it.
+    OwnVersionsStay,
 }
 
 #[derive(Debug, Clone)]
@@ -54,7 +56,9 @@ impl Invariant {
             | Self::BackupServesKept
             | Self::TagsArePrinted
             | Self::PublishedFilesStay => false,
-            Self::KeptIsServed | Self::TagsFollowCommands => !follows_command,
+            Self::KeptIsServed | Self::TagsFollowCommands | Self::OwnVersionsStay => {
+                !follows_command
+            }
             Self::AllOrNothing
             | Self::ViewsAgree
             | Self::ReplicasConverge

@@ -245,20 +245,19 @@ impl Model {
             Command::ReleaseStable(version) => model.release_stable(version),
             Command::Warm(target, time) => {
                 if let Target::Exact(version) = target {
-                    model.release(version);
+                    model.release(|held, _| held == version);
                 }
                 model.hold(Owner::Typed(target), time, ended, kept);
             }
-            Command::Release(Target::Exact(version)) => model.release(version),
-            Command::Release(target) => {
-                model.holds.retain(|(_, owner), _| *owner != Owner::Typed(target));
-            }
+            Command::Release(Target::Exact(version)) => model.release(|held, _| held == version),
+            Command::Release(target) => model.release(|_, owner| owner == Owner::Typed(target)),
             Command::Remove(version) => model.remove(version),
             Command::RemoveAll(repository) => {
                 model.begun.retain(|version| version.repository != repository);
                 model.may_lack_names.retain(|version| version.repository != repository);
                 repository.versions().for_each(|version| model.remove(version));
             }
+            Command::Purge(version) if self.own_versions.contains(&version) => {}
             // An observation asks for the tag too, if the node knows where it leads.
             Command::Purge(version)
                 if self.fetched_by_tag.contains(&version.repository)
@@ -269,7 +268,8 @@ impl Model {
             Command::Purge(version) => model.purge(version, Removed::FirstFile),
             Command::PurgeAll => {
                 let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
-                versions.for_each(|version| model.purge(version, Removed::AllFiles));
+                let taken = versions.filter(|version| !self.own_versions.contains(version));
+                taken.for_each(|version| model.purge(version, Removed::AllFiles));
             }
             Command::Export(_)
             | Command::ExportKept
@@ -446,7 +446,17 @@ impl Model {
     ) {
         let end = |from_ms: u64| time.millis().map_or(u64::MAX, |millis| from_ms + millis);
         for (version, reported) in kept {
-            let end = HoldEnd { earliest_ms: end(ended.began_ms), latest_ms: end(ended.ended_ms) };
+            let mut end =
+                HoldEnd { earliest_ms: end(ended.began_ms), latest_ms: end(ended.ended_ms) };
+            if let Some(old) = self.holds.get(&(*version, owner))
+                && self.own_versions.contains(version)
+            {
+                end = end.later(if owner.is_import() {
+                    *old
+                } else {
+                    HoldEnd { earliest_ms: 0, ..*old }
+                });
+            }
             self.holds.insert((*version, owner), end);
             self.begun.remove(version);
             self.may_lack_names.remove(version);
@@ -476,7 +486,7 @@ impl Model {
 
     /// Only the holds that the tag owns may end.
     fn release_stable(&mut self, version: Version) {
-        self.holds.remove(&(version, Owner::StableTag));
+        self.release(|held, owner| (held, owner) == (version, Owner::StableTag));
         for ((held, owner), end) in &mut self.holds {
             if held.repository == version.repository && *owner == Owner::StableTag {
                 *end = HoldEnd::UNKNOWN;
@@ -493,12 +503,19 @@ impl Model {
         }
     }
 
-    fn release(&mut self, version: Version) {
-        self.holds.retain(|(held, _), _| *held != version);
+    /// The imports of an own version retain their holds. Without those, another hold stays.
+    fn release(&mut self, is_released: impl Fn(Version, Owner) -> bool) {
+        self.holds.retain(|(version, owner), end| {
+            let is_own = self.own_versions.contains(version);
+            if is_released(*version, *owner) && !owner.is_import() {
+                end.earliest_ms = 0;
+            }
+            is_own || !is_released(*version, *owner)
+        });
     }
 
     fn remove(&mut self, version: Version) {
-        self.release(version);
+        self.holds.retain(|(held, _), _| *held != version);
         let is_leased = self.leased.contains(&version) || self.leased_by_client.contains(&version);
         self.may_lack_names.remove(&version);
         let with_same_weights =
@@ -526,6 +543,12 @@ impl Model {
         self.stable_tags.retain(|_, tagged| *tagged != Some(version));
         let removed = self.removed.entry(version).or_insert(files);
         *removed = files.max(*removed);
+    }
+}
+
+impl Owner {
+    fn is_import(self) -> bool {
+        matches!(self, Self::Bundle { .. } | Self::KeptUpdate | Self::StableBundle)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Makes a scenario from a seed. It has one name, so that its steps meet.
 use straightway_testing::Random;
 
-use super::model::Action;
+use super::model::{Action, Slip};
 use super::run::{Step, Trouble};
 use crate::cluster::link::Fate;
 use crate::scenario::transfer::Medium;
@@ -62,13 +62,14 @@ impl Generator {
 
     fn action(&mut self) -> Action {
         let release = self.release();
-        match self.random.below(12) {
+        match self.random.below(18) {
             // The tag of an image may move, so it has nothing to refuse.
             0..3 if self.kind != Kind::Image => Action::Publish(release, Build::Second),
             0..8 => Action::Publish(release, Build::First),
             8..10 => Action::Remove(release),
             10 => Action::Prune(self.random.one_of(&[None, Some(self.kind), Some(self.kind)])),
-            _ => Action::ExportKept,
+            11 => Action::ExportKept,
+            _ => Action::Slip(release, self.random.one_of(&Slip::ALL)),
         }
     }
 

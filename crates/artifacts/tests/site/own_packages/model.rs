@@ -14,6 +14,33 @@ pub(super) enum Action {
     /// `prune --keep-last 1 --yes`, with or without a name.
     Prune(Option<Kind>),
     ExportKept,
+    Slip(Release, Slip),
+}
+
+/// A command that would take any other kept version.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Slip {
+    PurgeAll,
+    PurgeFolder,
+    PurgeKey,
+    /// `purge --prefix` with the name.
+    PurgeNames,
+    /// `warm --keep` of the exact version, for a second.
+    KeepBriefly,
+    ReleaseVersion,
+    ReleaseName,
+}
+
+impl Slip {
+    pub(super) const ALL: [Self; 7] = [
+        Self::PurgeAll,
+        Self::PurgeFolder,
+        Self::PurgeKey,
+        Self::PurgeNames,
+        Self::KeepBriefly,
+        Self::ReleaseVersion,
+        Self::ReleaseName,
+    ];
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +79,7 @@ fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
         Action::Prune(Some(kind)) if kind.releases().iter().all(|it| state.contains_key(it)) => {
             kind.releases().map(without).into_iter().chain([state.clone()]).collect()
         }
-        Action::Prune(_) | Action::ExportKept => vec![state.clone()],
+        Action::Prune(_) | Action::ExportKept | Action::Slip(..) => vec![state.clone()],
     };
     match answer {
         Answer::Done => effects,

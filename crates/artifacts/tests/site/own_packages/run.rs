@@ -1,5 +1,6 @@
 //! Takes the steps of a scenario, and compares what the clients of each member get with the model.
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,8 +8,10 @@ use std::time::Duration;
 use memchr::memmem;
 use straightway_artifacts::KeepError;
 use straightway_artifacts::commands::PruneRequest;
+use straightway_artifacts::warm::{KeepDuration, Keeper as _, WarmTarget};
+use straightway_cache::Purge;
 
-use super::model::{Action, Answer, Published, after_all};
+use super::model::{Action, Answer, Published, Slip, after_all};
 use crate::bundles;
 use crate::cluster::link::Fate;
 use crate::node::machine::Machine;
@@ -61,6 +64,7 @@ pub(super) enum Trouble {
 struct View {
     listed: BTreeSet<(Release, Build)>,
     served: BTreeSet<(Release, Build)>,
+    kept_for_ever: BTreeSet<Release>,
     /// The statuses other than 200 and 404, by path.
     errors: BTreeMap<String, u16>,
 }
@@ -179,7 +183,8 @@ impl Run {
             Some(Answer::Failed(_)) => match action {
                 Action::Publish(..) => !self.may_be_leased,
                 Action::Remove(release) => self.states.iter().all(|it| it.contains_key(&release)),
-                Action::Prune(_) | Action::ExportKept => false,
+                Action::Slip(_, Slip::PurgeAll | Slip::PurgeFolder | Slip::PurgeKey) => true,
+                Action::Prune(_) | Action::ExportKept | Action::Slip(..) => false,
             },
             _ => false,
         };
@@ -268,7 +273,7 @@ impl Run {
             }
             let Some(wait) = waits.next() else {
                 let states = &self.states;
-                return Err(Invariant::KeptIsServed
+                return Err(Invariant::OwnVersionsStay
                     .broken(format_args!("{states:?} is published, but clients get {views:?}")));
             };
             self.site.timeline.pass(wait);
@@ -317,7 +322,10 @@ impl Run {
 impl View {
     fn shows(&self, state: &Published) -> bool {
         let published: BTreeSet<_> = state.clone().into_iter().collect();
-        self.listed == published && self.served == published && self.errors.is_empty()
+        self.listed == published
+            && self.served == published
+            && self.kept_for_ever.iter().eq(state.keys())
+            && self.errors.is_empty()
     }
 
     async fn download(&mut self, node: &Node, path: String) -> Option<Vec<u8>> {
@@ -331,8 +339,12 @@ impl View {
 async fn view_of(node: Arc<Node>, kinds: BTreeSet<Kind>) -> View {
     let mut view = View::default();
     let releases: Vec<_> = kinds.into_iter().flat_map(Kind::releases).collect();
+    let keeps = node.all().await.expect("the keeps").keeps;
     for release in releases {
         let kind = release.kind;
+        if keeps.iter().any(|keep| keep.name == release.name() && keep.kept_until_ms.is_none()) {
+            view.kept_for_ever.insert(release);
+        }
         let page = view.download(&node, kind.at_node(&release.page_path())).await;
         let files = Build::ALL.map(|build| (build, release.file(build)));
         for (build, file) in &files {
@@ -361,6 +373,7 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
             node.prune(request).await.map(drop)
         }
         Action::ExportKept => node.back_up(BTreeSet::new()).await.map(drop),
+        Action::Slip(release, slip) => commit_slip(&node, release, slip).await,
     };
     let Err(error) = result else { return Answer::Done };
     match error.downcast_ref() {
@@ -368,4 +381,23 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
         Some(KeepError::Conflict(text)) if text.contains("other bytes") => Answer::OtherBytes,
         _ => Answer::Failed(error.to_string()),
     }
+}
+
+async fn commit_slip(
+    node: &Node,
+    release: Release,
+    slip: Slip,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let key = node.key_at(&release.kind.at_node(&release.file(Build::First).path));
+    let folder = key[..=key.rfind('/').expect("a path")].to_owned();
+    let (name, time) = match slip {
+        Slip::PurgeAll => return node.purge(Purge::All).await,
+        Slip::PurgeFolder => return node.purge(Purge::Prefix(folder)).await,
+        Slip::PurgeKey => return node.purge(Purge::Key(key)).await,
+        Slip::PurgeNames => return node.purge_names(&release.kind.name()).await,
+        Slip::KeepBriefly => (release.name(), KeepDuration::Millis(1000)),
+        Slip::ReleaseVersion => (release.name(), KeepDuration::Release),
+        Slip::ReleaseName => (release.kind.name(), KeepDuration::Release),
+    };
+    node.warm_targets(vec![WarmTarget::read(&name, node)?], None, Some(time)).await.map(drop)
 }
