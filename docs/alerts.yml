@@ -42,6 +42,38 @@ groups:
         annotations:
           summary: "Kept files in the cluster of {{ $labels.instance }} have too few replicas. straightway stat says why."
 
+      - alert: StraightwayKeepRoomLow
+        expr: straightway_cache_keep_room_fullness == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The room for keeps at {{ $labels.instance }} is nearly full, so publishing will stop soon. Prune old versions, or grow the cache."
+
+      - alert: StraightwayKeepRoomFull
+        expr: straightway_cache_keep_room_fullness == 2
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The room for keeps at {{ $labels.instance }} is full, so publishing fails. Prune old versions, or grow the cache."
+
+      - alert: StraightwaySpoolLow
+        expr: straightway_cache_spool_fullness == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of the data directory of {{ $labels.instance }} is nearly full, so publishing will stop soon. Make room on it."
+
+      - alert: StraightwaySpoolFull
+        expr: straightway_cache_spool_fullness == 2
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of the data directory of {{ $labels.instance }} is full, so publishing fails. Make room on it."
+
       - alert: StraightwayScrubOverdue
         expr: straightway_cache_kept_check_age_seconds > 21 * 24 * 3600
         for: 30m

@@ -14,7 +14,7 @@ use crate::state::{
 };
 
 /// Maximum number of entries in the key index. A cache key has one entry for each item or lease that uses it.
-const MAX_KEY_USES: usize = 4_000_000;
+pub(crate) const MAX_KEY_USES: usize = 4_000_000;
 
 /// The ledger's state, with the indexes that are derived from it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, MAX_KEY_USES};
 use crate::change::{Action, Change, Command, Expiry, HistoryNote, Precondition};
 use crate::commands::{self, PruneObstacle};
 use crate::effects::Effects;
@@ -206,6 +206,11 @@ impl Ledger {
     /// The number of items plus the number of entries in the cache key index.
     pub fn size(&self) -> usize {
         self.content().items.len() + self.catalog.indexes().keys.index.len()
+    }
+
+    /// The number of keys that count against the ledger's limit, and that limit.
+    pub fn key_count(&self) -> (u64, u64) {
+        (self.catalog.indexes().keys.index.len() as u64, MAX_KEY_USES as u64)
     }
 
     /// Estimates the size of a snapshot, in entries rather than bytes. Counts the items, the cache key index and the audit history.

@@ -2,6 +2,7 @@
 pub(crate) mod addresses;
 pub(crate) mod catalogue;
 mod client_lists;
+pub(crate) mod disk_space;
 mod protocols;
 mod recent;
 pub(crate) mod reload;
@@ -87,8 +88,8 @@ pub struct NodeState {
     reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: LingeringSockets,
     pub(crate) recent_errors: RecentCacheProblems,
-    /// Whether this node is a member whose data folder had too little free space at the last check.
-    pub(crate) is_data_folder_full: AtomicBool,
+    /// The space for the data folder at the last check. Only members and nodes that take uploads of packages check it.
+    pub(crate) data_folder_space: Mutex<Option<disk_space::DiskSpace>>,
     pub(crate) catalogue_rows: catalogue::CatalogueRowCache,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The runtime of the first network thread, which runs the requests that the node makes on its own behalf. Those tasks end with the
@@ -162,7 +163,7 @@ impl NodeState {
             reuse_grace: OnceLock::new(),
             deliveries: LingeringSockets::new(),
             recent_errors: RecentCacheProblems::default(),
-            is_data_folder_full: AtomicBool::new(false),
+            data_folder_space: Mutex::default(),
             catalogue_rows: catalogue::CatalogueRowCache::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
             first_runtime: OnceLock::new(),

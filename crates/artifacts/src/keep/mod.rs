@@ -8,6 +8,7 @@
 //! | `leftovers.rs` | frees the room that stored files take outside the placement, before a command keeps them |
 //! | `strays.rs` | frees the slices that will never get a head |
 //! | `resolve.rs` | turns the paths of a command into files of the ledger |
+//! | `room.rs` | how much more can be kept, for health |
 //! | `names.rs` | which holds a name stands for |
 //! | `views.rs`, `versions.rs`, `records.rs` | the ledger as the admin API, the inventory and the mirrors read it |
 //! | `members.rs` | what a command asks of each member's cache |
@@ -31,6 +32,7 @@ mod names;
 mod records;
 mod replicas;
 mod resolve;
+mod room;
 mod scrub;
 mod service;
 mod stored;
@@ -45,6 +47,7 @@ pub(crate) use lease::{CommandLease, RENEWAL_INTERVAL};
 pub(crate) use leftovers::IncompleteBodyPolicy;
 pub(crate) use names::{add_removed, hold_for_tag, owner_of};
 pub(crate) use resolve::{ResolvedPaths, WantedPaths, resolve};
+pub use room::{KeepRoom, Remainder};
 pub use service::Keeps;
 pub(crate) use trial::{ClientTrials, TrialFailure};
 pub(crate) use verify::StemCheck;

@@ -56,6 +56,8 @@ pub(crate) struct Placement {
     pub(crate) stems: HashMap<Text, PlacedStem>,
     /// The total size of the file data that could not be assigned to any voter, for lack of space.
     pub(crate) unplaced_bytes: u64,
+    /// The room of all voters that is left once each file has one replica. Further replicas give way to new files.
+    pub(crate) free_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -138,10 +140,11 @@ impl Placement {
         }
         let overhead = LEDGER_BASE_BYTES + stems.len() as u64 * LEDGER_BYTES_PER_STEM;
         let mut load = VoterLoad { voters: &voters, used_bytes: vec![overhead; voters.len()] };
-        let mut rounds = vec![
-            (u64::MAX, 1, VoterReachability::Lost),
-            (MAX_SMALL_BYTES, copies, VoterReachability::Lost),
-        ];
+        for (stem, placed_stem) in &mut stems {
+            load.assign_replicas(stem, placed_stem, 1, VoterReachability::Lost);
+        }
+        let free_bytes = total_capacity.saturating_sub(load.used_bytes.iter().sum());
+        let mut rounds = vec![(MAX_SMALL_BYTES, copies, VoterReachability::Lost)];
         rounds.extend(
             (2..=copies).map(|replica_count| (u64::MAX, replica_count, VoterReachability::Lost)),
         );
@@ -162,7 +165,7 @@ impl Placement {
         let unplaced =
             stems.iter().map(|(_, placed_stem)| placed_stem.bytes_where(|holders| holders == 0));
         let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
-        Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes }
+        Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes, free_bytes }
     }
 
     /// Returns the voters assigned to store the byte at `offset` of the file with the key prefix `stem`.
@@ -247,6 +250,11 @@ impl Placement {
         self.stems.get(stem).is_some_and(|placed| {
             placed.extent_masks.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
         })
+    }
+
+    /// The space that all voters together may keep.
+    pub(crate) fn capacity_bytes(&self) -> u64 {
+        self.voters.iter().map(|voter| voter.capacity.bytes).fold(0, u64::saturating_add)
     }
 
     pub(crate) fn has_voter(&self, member: u64) -> bool {

@@ -93,6 +93,14 @@ impl Disks {
         self.sum(RawDiskCache::keep_limit)
     }
 
+    /// Returns each disk's limits on the number of kept objects, as `(used, allowed)`.
+    pub fn keep_counts(&self) -> Vec<(u64, u64)> {
+        let counts = self.active_slots().filter_map(|slot| {
+            Some(slot.catalog().keeps.limits.counts(&*slot.catalog().keep_table()?))
+        });
+        counts.flatten().collect()
+    }
+
     /// The size of a region (the cache file's unit of allocation) on the first disk, in bytes. Pass it to [`Self::claim_of`].
     pub fn region_size(&self) -> u64 {
         self.first().info().region_size

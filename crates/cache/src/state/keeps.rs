@@ -184,6 +184,11 @@ impl KeepLimits {
         Footprint { bytes: padded_len.max(len) + HEADER_BYTES, entries: part_count + 1 }
     }
 
+    /// Returns the index entries and the stems that `table` reserves, each as `(used, allowed)`.
+    pub(crate) fn counts(&self, table: &KeepTable) -> [(u64, u64); 2] {
+        [(table.claimed().entries, self.max_entries), (table.stem_count, MAX_STEMS)]
+    }
+
     /// Checks that `new_table`, a proposed table of keeps (eviction exemptions), is within the limits. If the current table `old_table`
     /// already exceeds the limit on disk space or index entries, `new_table` may use as much as `old_table`. The caller can raise the disk
     /// space limit to `raised_limit`.

@@ -1,10 +1,12 @@
-//! Notices that a member's data folder runs out of space, before a failed write stops the member.
-use std::sync::atomic::Ordering;
+//! Notices that the data folder runs out of space, before a failed write stops a member or an upload.
+use std::path::Path;
 
 use rustix::fs::statvfs;
 use tokio::task::spawn_blocking;
 
+use super::publishing::takes_uploads;
 use crate::state::NodeState;
+use crate::state::disk_space::DiskSpace;
 
 /// The data folder counts as full when fewer bytes than this are free. This is enough for four Raft log segments.
 const MIN_FREE_BYTES: u64 = 32 << 20;
@@ -13,27 +15,39 @@ const MIN_FREE_BYTES: u64 = 32 << 20;
 pub(super) const FULL_MESSAGE: &str = "the disk of the data folder is full or nearly so, and without space this member stops and cannot start \
      again; make room on that disk without deleting the files in --data-dir";
 
-/// Updates [`NodeState::is_data_folder_full`] on a member, and logs when it changes.
+/// Updates [`NodeState::data_folder_space`], and logs when a member's folder becomes full or has room again.
 pub(super) async fn check_space(node: &NodeState) {
-    if node.cluster().is_none() {
+    if node.cluster().is_none() && !takes_uploads(node) {
         return;
     }
     let path = node.storage.data_dir().to_owned();
-    let Ok(stat_result) = spawn_blocking(move || statvfs(path)).await else { return };
+    let Ok(result) = spawn_blocking(move || measure(&path)).await else { return };
     let path = node.storage.data_dir().display();
-    let fs_stats = match stat_result {
-        Ok(fs_stats) => fs_stats,
+    let space = match result {
+        Ok(space) => space,
         Err(error) => {
             tracing::debug!(%path, %error, "the free space of the data folder is unknown");
             return;
         }
     };
-    let free_bytes = fs_stats.f_bavail.saturating_mul(fs_stats.f_frsize);
-    // Ignore file systems that report a total size of zero, which would otherwise always look full.
-    let is_full = fs_stats.f_blocks > 0 && free_bytes < MIN_FREE_BYTES;
-    match (node.is_data_folder_full.swap(is_full, Ordering::Relaxed), is_full) {
-        (false, true) => tracing::warn!(%path, free_bytes, "{FULL_MESSAGE}"),
+    let was_full = is_full(node);
+    *node.data_folder_space.lock() = Some(space);
+    match (was_full, is_full(node)) {
+        (false, true) => tracing::warn!(%path, free_bytes = space.free_bytes, "{FULL_MESSAGE}"),
         (true, false) => tracing::info!(%path, "the data folder has room again"),
         _ => {}
     }
+}
+
+/// Whether the node is a member whose data folder had too little free space at the last check.
+pub(super) fn is_full(node: &NodeState) -> bool {
+    // Ignore file systems that report a total size of zero, which would otherwise always look full.
+    let is_short = |space: DiskSpace| space.total_bytes > 0 && space.free_bytes < MIN_FREE_BYTES;
+    node.cluster().is_some() && node.data_folder_space.lock().is_some_and(is_short)
+}
+
+fn measure(folder: &Path) -> std::io::Result<DiskSpace> {
+    // A single node makes the folder only when it first writes there.
+    let existing_folder = folder.ancestors().find(|folder| folder.exists());
+    Ok(statvfs(existing_folder.unwrap_or(Path::new(".")))?.into())
 }

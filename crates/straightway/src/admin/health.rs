@@ -12,6 +12,7 @@ use straightway_proxy::{OriginFault, OriginStats, Outage};
 
 use super::cache_watch::{STALLED_MESSAGE, loss_message};
 use super::data_folder;
+use super::publishing::PublishingRoom;
 use crate::config::units::human_duration;
 use crate::shown::count_with_noun;
 use crate::state::CacheProblemCounts;
@@ -46,6 +47,8 @@ pub(crate) enum ReasonKind {
     Quota,
     Credentials,
     Ledger,
+    Room,
+    Spool,
 }
 
 /// One reason why a node is degraded or failing.
@@ -75,6 +78,7 @@ pub(super) struct HealthInputs<'a> {
     pub(super) disks: &'a [DiskReport],
     /// The path of a member's data folder, if it is full or nearly so.
     pub(super) full_data_folder: Option<&'a Path>,
+    pub(super) publishing: &'a PublishingRoom,
     pub(super) error_counts: CacheProblemCounts,
     /// Whether the node may have missed purges. If so, its cached responses or its list of artifacts protected from eviction may still
     /// include purged content.
@@ -114,7 +118,7 @@ impl HealthStatus {
 
 impl ReasonKind {
     /// All kinds, with their names.
-    pub(crate) const ALL: [(Self, &str); 12] = [
+    pub(crate) const ALL: [(Self, &str); 14] = [
         (Self::Draining, "draining"),
         (Self::Disk, "disk"),
         (Self::Leader, "leader"),
@@ -127,6 +131,8 @@ impl ReasonKind {
         (Self::Quota, "quota"),
         (Self::Credentials, "credentials"),
         (Self::Ledger, "ledger"),
+        (Self::Room, "room"),
+        (Self::Spool, "spool"),
     ];
 }
 
@@ -147,6 +153,13 @@ impl Health {
             health.add(HealthStatus::Degraded, ReasonKind::Disk, &path, data_folder::FULL_MESSAGE);
         }
         health.check_keeps(signs.losses);
+        let PublishingRoom { keeps, spool } = signs.publishing;
+        for (kind, warning) in [(ReasonKind::Room, keeps), (ReasonKind::Spool, spool)] {
+            // Even a full node serves all its clients, so it must not look as if it should be replaced.
+            if let Some(warning) = warning {
+                health.add(HealthStatus::Degraded, kind, "", &warning.text);
+            }
+        }
         if let Some(cluster) = signs.cluster {
             health.check_cluster(cluster);
             if signs.is_in_doubt {
@@ -435,6 +448,7 @@ mod tests {
             unexpected_ledger: None,
             disks: &sound,
             full_data_folder: None,
+            publishing: &PublishingRoom::default(),
             error_counts: none,
             losses: &[],
             shortages: &[],

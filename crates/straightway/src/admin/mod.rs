@@ -27,6 +27,7 @@ mod mirrors;
 mod objects;
 mod origin;
 mod prune;
+mod publishing;
 mod pulse;
 pub(crate) mod purge;
 mod query;

@@ -1,8 +1,6 @@
 //! The table of all statistics: name, unit, kind, meaning, and the source of the value.
 //!
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
-use std::sync::atomic::Ordering;
-
 use serde_json::{Map, Value, json};
 use straightway_buffer::{CopyStats, PoolStats};
 use straightway_cache::{CacheInfo, CacheStats, DiskReport, MemoryStats, Presence, ZeroCopyStats};
@@ -12,7 +10,9 @@ use straightway_codec::{SerializationOptimizer, TypeStats};
 
 use self::cache::KeepStats;
 use super::cache_watch::first_lost_presence;
+use super::data_folder;
 use super::health::{ClusterHealthInputs, Health, HealthInputs};
+use super::publishing::PublishingRoom;
 use crate::certificate::ServedCertificate;
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
@@ -233,12 +233,15 @@ impl StatsSnapshot {
         let mut pools = node.storage.pools();
         pools.insert(1, ("feed".to_owned(), node.feed.encoder().encoder.pool_stats()));
         let shortages = node.artifacts.keeps.shortages();
+        let keep_room = node.artifacts.keeps.room();
         let mut snapshot = Self {
             cache: node.storage.stats(),
             cache_file: first_lost_presence(&disks),
             disks,
             keeps: KeepStats {
                 keep_space: node.storage.keep_usage(),
+                free_bytes: keep_room.bytes.free,
+                publishing: PublishingRoom::of(node, keep_room),
                 losses: node.artifacts.keeps.losses(),
                 short_keeps: shortages.len(),
                 oldest_check_age: node.artifacts.keeps.oldest_check_age(),
@@ -258,12 +261,12 @@ impl StatsSnapshot {
             uptime_s: node.uptime().as_secs_f64(),
             health: Health::default(),
         };
-        let is_data_folder_full = node.is_data_folder_full.load(Ordering::Relaxed);
         snapshot.health = Health::evaluate(HealthInputs {
             is_draining: node.is_draining(),
             unexpected_ledger: node.artifacts.unexpected_ledger(),
             disks: &snapshot.disks,
-            full_data_folder: is_data_folder_full.then(|| node.storage.data_dir()),
+            full_data_folder: data_folder::is_full(node).then(|| node.storage.data_dir()),
+            publishing: &snapshot.keeps.publishing,
             is_in_doubt: node.storage.responses().missed_purge_count().is_some()
                 || node.artifacts.keeps.is_behind(),
             losses: &snapshot.keeps.losses,

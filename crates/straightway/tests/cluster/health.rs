@@ -1,8 +1,9 @@
 //! What members say about their cluster: the verdict, the space, and the metrics that the alert rules need.
 use serde_json::Value;
+use straightway_testing::origin::Origin;
 use straightway_testing::skips_long_test;
 
-use crate::nodes::{Nodes, insist};
+use crate::nodes::{Nodes, Setup, insist};
 use crate::process::Client;
 use crate::scripted::kinds::Kind;
 use crate::scripted::service::Service;
@@ -82,4 +83,53 @@ fn a_member_hears_others_before_it_serves() {
         let members = status["members"].as_array().expect("members");
         assert!(members.iter().filter(|member| member["healthy"] == true).count() > 1, "{status}");
     }
+}
+
+#[test]
+fn all_members_warn_before_the_cluster_refuses_a_release() {
+    let folder = tempfile::tempdir().unwrap();
+    let hub = Origin::start();
+    let settings = folder.path().join("straightway.toml");
+    let route = format!(
+        "[[route]]\nmirror = 'huggingface'\norigin = '{}'\nown_names = ['acme/*']",
+        hub.url()
+    );
+    std::fs::write(&settings, route).unwrap();
+    let flags = ["--config", settings.to_str().unwrap(), "--copies", "1"];
+    let mut nodes =
+        Nodes::start_as(3, &flags, vec![Setup { size: "32MiB", ..Setup::default() }; 3]);
+    let model = folder.path().join("model");
+    std::fs::create_dir(&model).unwrap();
+    let mut numbers = 0..;
+    let mut publish = |nodes: &Nodes, len| {
+        let number = numbers.next().unwrap();
+        std::fs::write(model.join("model.bin"), pattern(number, len)).unwrap();
+        let name = format!("huggingface:acme/{len}-{number}");
+        let output = nodes.cli(0, &["import", model.to_str().unwrap(), "--as", &name]);
+        let message = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() || message.contains("may keep only"), "{message}");
+        output.status.success()
+    };
+    let wait_for_fullness = |nodes: &Nodes, fullness| {
+        nodes.wait_for("all agree on the room", |nodes| {
+            (0..3).all(|at| nodes.stats(at)["cache"]["keep_room_fullness"] == fullness)
+        });
+    };
+    (0..6).for_each(|_| assert!(publish(&nodes, 5_000_000)));
+    wait_for_fullness(&nodes, 0);
+    for len in [5_000_000, 1_000_000] {
+        while publish(&nodes, len) {}
+    }
+    (0..3).for_each(|at| wait_for_verdict(&nodes, at, "degraded", &["room"]));
+    for len in [200_000, 30_000] {
+        while publish(&nodes, len) {}
+    }
+    nodes.kill(2);
+    nodes.restart(2);
+    wait_for_fullness(&nodes, 2);
+    for number in 0..3 {
+        let name = format!("huggingface:acme/5000000-{number}");
+        nodes.wait_for("it is removed", |nodes| nodes.cli(1, &["rm", &name]).status.success());
+    }
+    (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
 }

@@ -156,7 +156,15 @@ impl Replicator {
         self.exchange_offers().await;
         let _placement_guard = self.placement_lock.write().await;
         let started_at = Instant::now();
-        let placement = Arc::new(self.compute_placement(Vec::new()).await?);
+        let mut placement = self.compute_placement(Vec::new()).await?;
+        // The free bytes may lie in gaps, and the records of even a small release may push a large file off its voter. So try one.
+        if placement.free_bytes < placement.capacity_bytes() / 2
+            && self.compute_placement(small_release()).await?.unplaced_bytes
+                > placement.unplaced_bytes
+        {
+            placement.free_bytes = 0;
+        }
+        let placement = Arc::new(placement);
         self.claims().write().change_placement(placement.clone(), self.cluster.id());
         *elapsed += started_at.elapsed();
         Ok(placement)
@@ -299,4 +307,11 @@ impl Replicator {
         });
         placement_task.await.map_err(|_| KeepError::STOPPING)
     }
+}
+
+/// The files of a made-up release, for a trial placement.
+fn small_release() -> Vec<File> {
+    let file =
+        |number| File { key: format!("trial/{number}").into(), bytes: 4 << 10, ..File::default() };
+    (0..8).map(file).collect()
 }

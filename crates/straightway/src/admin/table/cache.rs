@@ -5,6 +5,7 @@ use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, ZeroCopyStats};
 
 use super::stat::{Kind, Stat};
+use crate::admin::publishing::PublishingRoom;
 use crate::storage::KeepUsage;
 
 /// Statistics of the cache, under `cache` in `/api/stats`.
@@ -49,6 +50,9 @@ pub const CACHE_FILE: &[Stat<Presence>] = stats! {
 #[derive(Debug)]
 pub(in crate::admin) struct KeepStats {
     pub(super) keep_space: KeepUsage,
+    /// The room for further keeps in the whole site.
+    pub(super) free_bytes: u64,
+    pub(super) publishing: PublishingRoom,
     pub(super) losses: Vec<KeepLoss>,
     /// The number of keeps (sets of files protected from eviction) that have too few replicas.
     pub(super) short_keeps: usize,
@@ -59,6 +63,9 @@ pub(in crate::admin) struct KeepStats {
 pub(in crate::admin) const KEEP_STATS: &[Stat<KeepStats>] = stats! {
     Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |keeps| keeps.keep_space.protected_bytes;
     Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |keeps| keeps.keep_space.limit_bytes;
+    Gauge keep_room_bytes "bytes" "Room for further keeps. In a cluster, that of all voters for one replica of each file." |keeps| keeps.free_bytes;
+    Gauge keep_room_fullness "" "On a node with own names, 1: the room for keeps is nearly full, 2: it is full, and publishing fails. Otherwise 0." |keeps| keeps.publishing.keeps.as_ref().map_or(0, |warning| warning.fullness as u64);
+    Gauge spool_fullness "" "On a node that takes uploads of packages, 1: the disk of the data directory is nearly full, 2: it is full, and uploads fail. Otherwise 0." |keeps| keeps.publishing.spool.as_ref().map_or(0, |warning| warning.fullness as u64);
     Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads, and one for each other keep that clients do not get. In a cluster, those of all members. Health names their keeps." |keeps| keeps.losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
     Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |keeps| keeps.losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);
     Gauge keeps_short "" "Keeps of a cluster whose files have too few replicas on voters that answer. Health says why." |keeps| keeps.short_keeps as u64;

@@ -4,5 +4,6 @@ mod imports;
 mod neighbours;
 #[path = "../../../../mirrors/tests/mirrors/packing.rs"]
 mod packing;
+mod room;
 mod site;
 mod uploads;

@@ -23,6 +23,7 @@ use crate::http::exchange::{Exchange, ExchangePhase};
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
 use crate::state::NodeState;
+use crate::state::disk_space::{DiskSpace, SPOOL_RESERVE_BYTES};
 
 /// The limits for clients that may publish. Each upload takes a thread while it is read.
 static PUBLISHERS: SpoolLimits =
@@ -31,8 +32,6 @@ static PUBLISHERS: SpoolLimits =
 static OTHERS: SpoolLimits = SpoolLimits { permits: Semaphore::const_new(2), max_bytes: 1 << 30 };
 /// How long an upload waits for its turn. Clients repeat a refused one at once, or not at all.
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
-/// The space that uploads leave free, because a member stops if its Raft log cannot grow.
-const RESERVE_BYTES: u64 = 64 << 20;
 const CHUNK_BYTES: usize = 512 << 10;
 const MAX_QUEUED_CHUNKS: usize = 4;
 
@@ -173,8 +172,8 @@ impl Seek for SpooledRange {
 impl Write for SpooledRange {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // Check before each write, because other uploads take the same space.
-        let system = rustix::fs::fstatvfs(&self.file)?;
-        if system.f_bavail.saturating_mul(system.f_frsize) < RESERVE_BYTES + bytes.len() as u64 {
+        let space = DiskSpace::from(rustix::fs::fstatvfs(&self.file)?);
+        if space.free_bytes < SPOOL_RESERVE_BYTES + bytes.len() as u64 {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write_all_at(bytes, self.range.end)?;
