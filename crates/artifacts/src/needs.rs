@@ -2,8 +2,10 @@
 //! does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
+use straightway_mirrors::record::parse_bounded;
 use straightway_mirrors::{ArtifactName, HubRequest};
 
 /// Maximum size of a model configuration file that is read.
@@ -27,9 +29,13 @@ pub(crate) struct ModelDependency {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Configuration {
+    #[serde(deserialize_with = "bounded_value")]
     base_model_name_or_path: Value,
+    #[serde(deserialize_with = "bounded_value")]
     revision: Value,
+    #[serde(deserialize_with = "bounded_value")]
     auto_map: Value,
+    #[serde(deserialize_with = "bounded_value")]
     custom_pipelines: Value,
 }
 
@@ -158,6 +164,10 @@ fn strings_in(value: &Value) -> BTreeSet<&str> {
         Value::Object(fields) => fields.values().flat_map(strings_in).collect(),
         other => other.as_str().into_iter().collect(),
     }
+}
+
+fn bounded_value<'de, D: Deserializer<'de>>(field: D) -> Result<Value, D::Error> {
+    Ok(parse_bounded(<&RawValue>::deserialize(field)?.get().as_bytes()).unwrap_or_default())
 }
 
 fn non_empty_str(value: &Value) -> Option<&str> {

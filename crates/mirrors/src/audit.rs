@@ -1,9 +1,11 @@
 //! [`Audit`]: the packages that an npm client asks its registry to check for advisories.
-use std::collections::{BTreeMap, BTreeSet};
+//!
+//! An audit is read in one pass and never becomes a tree, so it may have any depth and any number of packages.
+use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
+use serde_json::value::RawValue;
 
-type Fields = Map<String, Value>;
+use crate::document::token::{decode_string, take_value};
 
 const FOLDER: &str = "/-/npm/v1/security/";
 /// The fields of a project or package whose keys are names of packages.
@@ -12,9 +14,32 @@ const LISTS: [&str; 2] = ["requires", "dependencies"];
 /// The body of an audit.
 #[derive(Debug)]
 pub struct Audit {
-    fields: Fields,
+    /// A valid JSON object.
+    text: Vec<u8>,
+    /// All names in one string, because an allocation takes several times as much as a name.
+    names: String,
+    name_ends: Vec<usize>,
     /// Whether it maps names to versions. The older form is the tree of a project's dependencies.
     is_bulk: bool,
+}
+
+/// Writes a copy of an audit with other names.
+struct AuditWriter<'a> {
+    /// Returns the placeholder for a name that is to be hidden.
+    rename: &'a mut dyn FnMut(&str) -> Option<String>,
+    output: Vec<u8>,
+    /// The other fields of the open packages. They wait for the end of their package, because a later alias may hide them.
+    details: Vec<u8>,
+    open_objects: Vec<OpenObject>,
+}
+
+/// A package, or one of its [`LISTS`].
+#[derive(Default)]
+struct OpenObject {
+    is_list: bool,
+    /// Whether the details must go, because ranges, versions and links may all repeat the name.
+    is_hidden: bool,
+    details_start: usize,
 }
 
 impl Audit {
@@ -24,57 +49,151 @@ impl Audit {
     }
 
     /// Parses the body that was sent to `path`. Returns `None` unless it is a JSON object.
-    pub fn parse(path: &str, body: &[u8]) -> Option<Self> {
-        Some(Self { fields: serde_json::from_slice(body).ok()?, is_bulk: path.contains("/bulk") })
+    pub fn parse(path: &str, text: Vec<u8>) -> Option<Self> {
+        if !serde_json::from_slice::<&RawValue>(&text).ok()?.get().starts_with('{') {
+            return None;
+        }
+        let is_bulk = path.contains("/bulk");
+        let mut names = String::new();
+        let mut name_ends = Vec::new();
+        rewrite(&text, is_bulk, &mut |name| {
+            names.push_str(name);
+            name_ends.push(names.len());
+            None
+        })?;
+        Some(Self { text, names, name_ends, is_bulk })
     }
 
-    /// All names of packages in it, also those of the project and behind aliases.
-    pub fn names(&mut self) -> BTreeSet<String> {
-        if self.is_bulk {
-            return self.fields.keys().cloned().collect();
-        }
-        let mut names = BTreeSet::new();
-        rename_in(&mut self.fields, &mut |name| {
-            names.insert(name.to_owned());
-            None
-        });
-        names
+    /// All names of packages in it, also those of the project and behind aliases. They may repeat.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let starts = std::iter::once(&0).chain(&self.name_ends);
+        starts.zip(&self.name_ends).map(|(start, end)| &self.names[*start..*end])
     }
 
     /// Returns the body without `names`. In a tree they become placeholders, so that their public dependencies are still checked.
-    pub fn without(mut self, names: &BTreeSet<String>) -> Vec<u8> {
-        if self.is_bulk {
-            self.fields.retain(|name, _| !names.contains(name));
-        } else {
-            let numbers: BTreeMap<_, _> = names.iter().map(String::as_str).zip(1_usize..).collect();
-            // No registry has a name that begins with an underscore.
-            rename_in(&mut self.fields, &mut |name| Some(format!("_own-{}", numbers.get(name)?)));
-        }
-        Value::Object(self.fields).to_string().into_bytes()
+    pub fn without(&self, names: &BTreeSet<String>) -> Option<Vec<u8>> {
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        // No registry has a name that begins with an underscore.
+        let mut rename =
+            |name: &str| Some(format!("_own-{}", names.binary_search(&name).ok()? + 1));
+        rewrite(&self.text, self.is_bulk, &mut rename)
     }
 }
 
-/// Calls `rename` for each name in a tree, and replaces those for which it returns another one. The parser has bounded the depth.
-fn rename_in(package: &mut Fields, rename: &mut dyn FnMut(&str) -> Option<String>) {
-    if let Some(Value::String(name)) = package.get_mut("name")
-        && let Some(placeholder) = rename(name)
-    {
-        *name = placeholder;
-    }
-    for field in LISTS {
-        let Some(Value::Object(entries)) = package.get_mut(field) else { continue };
-        for (name, mut entry) in std::mem::take(entries) {
-            let placeholder = rename(&name);
-            let range = entry.as_str().or(entry["version"].as_str());
-            let has_own_alias = range.and_then(aliased_name).and_then(&mut *rename).is_some();
-            if placeholder.is_some() || has_own_alias {
-                hide_details(&mut entry);
-            }
-            if let Value::Object(dependency) = &mut entry {
-                rename_in(dependency, rename);
-            }
-            entries.insert(placeholder.unwrap_or(name), entry);
+/// Copies the JSON object `text` without the names for which `rename` has a placeholder. Returns `None` if a name is no valid text.
+fn rewrite(
+    text: &[u8],
+    is_bulk: bool,
+    rename: &mut dyn FnMut(&str) -> Option<String>,
+) -> Option<Vec<u8>> {
+    let mut rest = text.trim_ascii_start();
+    let output = Vec::with_capacity(rest.len() + 1);
+    let mut writer = AuditWriter { rename, output, details: Vec::new(), open_objects: Vec::new() };
+    writer.open(&mut rest, OpenObject::default());
+    while !writer.open_objects.is_empty() {
+        if skip(&mut rest, b',').starts_with(b"}") {
+            rest = &rest[1..];
+            writer.close()?;
+            continue;
         }
+        let key = take_value(&mut rest)?;
+        skip(&mut rest, b':');
+        if is_bulk {
+            let versions = take_value(&mut rest)?;
+            if (writer.rename)(&decode_string(key)?).is_none() {
+                append(&mut writer.output, key, versions);
+            }
+        } else if writer.open_objects.last()?.is_list {
+            writer.copy_dependency(key, &mut rest)?;
+        } else {
+            writer.copy_field(key, &mut rest)?;
+        }
+    }
+    writer.output.pop();
+    Some(writer.output)
+}
+
+impl AuditWriter<'_> {
+    /// Copies the member of a list whose value begins `rest`, or opens it if it is a package.
+    fn copy_dependency(&mut self, key: &[u8], rest: &mut &[u8]) -> Option<()> {
+        let placeholder = self.quoted_placeholder(&decode_string(key)?);
+        let is_hidden = placeholder.is_some();
+        let key = placeholder.as_deref().unwrap_or(key);
+        if rest.starts_with(b"{") {
+            self.output.extend(key.iter().chain(b":"));
+            self.open(rest, OpenObject { is_hidden, ..OpenObject::default() });
+        } else {
+            let range = take_value(rest)?;
+            let is_hidden = self.is_hidden_alias(range) || is_hidden;
+            append(&mut self.output, key, if is_hidden { br#""*""# } else { range });
+        }
+        Some(())
+    }
+
+    /// Copies the field of a package whose value begins `rest`, or opens it if it is a list.
+    fn copy_field(&mut self, key: &[u8], rest: &mut &[u8]) -> Option<()> {
+        let field = decode_string(key)?;
+        if LISTS.contains(&&*field) && rest.starts_with(b"{") {
+            self.output.extend(key.iter().chain(b":"));
+            self.open(rest, OpenObject { is_list: true, ..OpenObject::default() });
+            return Some(());
+        }
+        let value = take_value(rest)?;
+        let mut placeholder = None;
+        match &*field {
+            "name" if value.starts_with(b"\"") => {
+                placeholder = self.quoted_placeholder(&decode_string(value)?);
+            }
+            "version" if self.open_objects.len() > 1 && self.is_hidden_alias(value) => {
+                self.open_objects.last_mut()?.is_hidden = true;
+            }
+            _ => {}
+        }
+        let target = if field == "dev" { &mut self.output } else { &mut self.details };
+        append(target, key, placeholder.as_deref().unwrap_or(value));
+        Some(())
+    }
+
+    fn quoted_placeholder(&mut self, name: &str) -> Option<Vec<u8>> {
+        (self.rename)(name).map(|placeholder| format!("\"{placeholder}\"").into_bytes())
+    }
+
+    fn is_hidden_alias(&mut self, range: &[u8]) -> bool {
+        range.starts_with(b"\"")
+            && decode_string(range)
+                .as_deref()
+                .and_then(aliased_name)
+                .and_then(&mut *self.rename)
+                .is_some()
+    }
+
+    /// Takes the opening brace off `rest`.
+    fn open(&mut self, rest: &mut &[u8], object: OpenObject) {
+        self.output.extend(rest.split_off_first());
+        self.open_objects.push(OpenObject { details_start: self.details.len(), ..object });
+    }
+
+    fn close(&mut self) -> Option<()> {
+        let OpenObject { is_hidden, details_start, .. } = self.open_objects.pop()?;
+        let details = &self.details[details_start..];
+        self.output.extend_from_slice(if is_hidden { br#""version":"0.0.0""# } else { details });
+        self.details.truncate(details_start);
+        self.output.pop_if(|last| *last == b',');
+        self.output.extend_from_slice(b"},");
+        Some(())
+    }
+}
+
+/// Takes white space and one `separator` off `rest`, and returns what is left.
+fn skip<'a>(rest: &mut &'a [u8], separator: u8) -> &'a [u8] {
+    let text = rest.trim_ascii_start();
+    *rest = text.strip_prefix(&[separator]).unwrap_or(text).trim_ascii_start();
+    rest
+}
+
+fn append(object: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    for part in [key, b":", value, b","] {
+        object.extend_from_slice(part);
     }
 }
 
@@ -89,28 +208,39 @@ fn aliased_name(range: &str) -> Option<&str> {
     )
 }
 
-/// Ranges, versions and links may all repeat the name.
-fn hide_details(entry: &mut Value) {
-    match entry {
-        Value::Object(fields) => {
-            fields.retain(|field, _| field == "dev" || LISTS.contains(&field.as_str()));
-            fields.insert("version".to_owned(), json!("0.0.0"));
-        }
-        range => *range = json!("*"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
+    use serde_json::{Value, json};
+
     use super::*;
 
+    fn text_without_acme(path: &str, text: &str) -> String {
+        let audit = Audit::parse(path, text.into()).unwrap();
+        let names = audit.names().filter(|name| name.starts_with("@acme/")).map(str::to_owned);
+        String::from_utf8(audit.without(&names.collect()).unwrap()).unwrap()
+    }
+
     fn without_acme(path: &str, body: &Value) -> Value {
-        let mut audit = Audit::parse(path, body.to_string().as_bytes()).unwrap();
-        let mut names = audit.names();
-        names.retain(|name| name.starts_with("@acme/"));
-        serde_json::from_slice(&audit.without(&names)).unwrap()
+        serde_json::from_str(&text_without_acme(path, &format!("{body:#}"))).unwrap()
+    }
+
+    #[test]
+    fn escapes_repeated_fields_and_their_order_hide_no_name() {
+        let text = r#" {"dependencies":{"\u0040acme\/a":"1"},"dependencie\u0073":{"b":{"from":"@acme/b",
+            "dev":true,"requires":{"c":"1"},"version":"npm:\u0040acme/b@1"}},"name":"@acme/a","name":1} "#;
+        let expected = r#"{"dependencies":{"_own-1":"*"},"dependencie\u0073":{"b":{"dev":true,"requires":{"c":"1"},"version":"0.0.0"}},"name":"_own-1","name":1}"#;
+        assert_eq!(text_without_acme("audits", text), expected);
+    }
+
+    #[test]
+    fn a_tree_may_have_any_depth() {
+        let nested = |inner| {
+            format!("{}{inner}{}", r#"{"dependencies":{"a":"#.repeat(50_000), "}}".repeat(50_000))
+        };
+        let text = text_without_acme("audits", &nested(r#"{"name":"@acme/a"}"#));
+        assert!(text == nested(r#"{"name":"_own-1"}"#));
     }
 
     #[test]
@@ -157,6 +287,23 @@ mod tests {
         fn no_hidden_name_is_left_in_a_tree(tree in trees()) {
             let body = json!({ "dependencies": { "a": tree } });
             prop_assert!(!without_acme("audits", &body).to_string().contains("acme"));
+        }
+
+        #[test]
+        fn an_audit_without_hidden_names_stays_the_same(tree in trees(), path in "bulk|/bulk") {
+            let text = json!({ "dependencies": { "a": tree }, "install": [], "n": 1 }).to_string();
+            let body: Value = serde_json::from_str(&text.replace("acme", "other")).unwrap();
+            prop_assert_eq!(without_acme(&path, &body), body);
+        }
+
+        #[test]
+        fn a_damaged_audit_is_refused_or_stays_json(tree in trees(), at: prop::sample::Index, byte: u8) {
+            let mut text = json!({ "dependencies": { "a": tree } }).to_string().into_bytes();
+            *at.get_mut(&mut text) = byte;
+            let names = BTreeSet::from(["@acme/a".to_owned()]);
+            if let Some(text) = Audit::parse("audits", text).and_then(|audit| audit.without(&names)) {
+                prop_assert!(serde_json::from_slice::<&RawValue>(&text).is_ok());
+            }
         }
     }
 }

@@ -3,6 +3,7 @@ use serde_json::Value;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::html::{HtmlScanner, HtmlToken, attribute};
+use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
 use crate::preset::{file_name, percent_decode};
 
@@ -59,7 +60,7 @@ impl ProjectFile {
     }
 
     fn from_element(element: &[u8]) -> Option<Self> {
-        let file: Value = serde_json::from_slice(element).ok()?;
+        let file: Value = parse_bounded(element).ok()?;
         let has_field = |name| !matches!(file[name], Value::Null | Value::Bool(false));
         Some(Self {
             len: file["size"].as_u64(),

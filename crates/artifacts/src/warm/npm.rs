@@ -28,7 +28,7 @@ struct Package {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Restrictions {
-    versions: serde_json::Map<String, serde_json::Value>,
+    versions: HashMap<String, serde::de::IgnoredAny>,
     /// One line for each reason.
     message: String,
 }

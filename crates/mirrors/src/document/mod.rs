@@ -1,6 +1,7 @@
 //! Decompresses and rewrites index documents as they stream into the cache, in bounded memory.
 //!
 //! Documents can be 40 MB, so they are not fully parsed. [`json`] and [`html`] only locate the links.
+pub(crate) mod bounded;
 mod codec;
 mod entries;
 mod filter;
@@ -10,8 +11,9 @@ mod json;
 mod repodata;
 mod rewrite;
 pub(crate) mod split;
-mod token;
+pub(crate) mod token;
 
+pub use bounded::parse_bounded;
 pub use filter::{DocumentError, DocumentFilter};
 pub use repodata::{RepodataFormat, RepodataRewriter};
 pub use rewrite::{LinkMap, Rewrite, Rewriter};

@@ -53,8 +53,14 @@ impl JsonToken {
     }
 }
 
+/// Takes the value at the start of `json` off it. Another byte must follow the value.
+pub(crate) fn take_value<'a>(json: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = JsonToken::new(*json.first()?).find_end(json)?;
+    json.split_off(..len)
+}
+
 /// Decodes a JSON string, which includes its quotes.
-pub(super) fn decode_string(string: &[u8]) -> Option<Cow<'_, str>> {
+pub(crate) fn decode_string(string: &[u8]) -> Option<Cow<'_, str>> {
     match string {
         [b'"', text @ .., b'"'] if memchr(b'\\', text).is_none() => {
             str::from_utf8(text).ok().map(Cow::Borrowed)

@@ -1,11 +1,9 @@
 //! [`ListingScanner`]: reads the pages of a list of files, and answers one request as the hub would.
 use std::collections::HashMap;
-use std::fmt;
 
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer as _, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thiserror::Error;
 
@@ -13,6 +11,7 @@ use super::raw::lfs_pointer;
 use super::request::{ENTRY_NOT_FOUND, ERROR_CODE_HEADER, HubQuery, HubRequest};
 use super::tag::has_linked_size;
 use crate::digest::{Algorithm, Digest};
+use crate::document::bounded::for_each_element;
 use crate::entry::{JsonFields, ServiceEntry};
 use crate::preset::percent_decode;
 
@@ -94,9 +93,7 @@ impl ListedFile {
     /// # Errors
     /// Fails if `page` is not a JSON array of entries.
     pub fn parse_page(page: &[u8]) -> Result<Vec<Self>, ListError> {
-        let entries: Vec<ListEntry> =
-            serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
-        Ok(entries.into_iter().filter(ListEntry::is_file).map(Self::from).collect())
+        ListEntry::filter_page(page, |entry| entry.is_file().then(|| entry.into()))
     }
 
     fn head_response(&self) -> Response<String> {
@@ -171,9 +168,7 @@ impl<'a> ListingScanner<'a> {
     /// Fails if the page is malformed, or if the response grows too large. Do not call [`Self::finish`] after an error, because files may
     /// have been missed.
     pub fn feed(&mut self, page: &[u8]) -> Result<(), ListError> {
-        let mut deserializer = serde_json::Deserializer::from_slice(page);
-        let parse_result =
-            deserializer.deserialize_seq(&mut *self).and_then(|()| deserializer.end());
+        let parse_result = for_each_element(page, |entry| self.process_entry(entry));
         if self.matches_json.len() > MAX_LIST_BYTES {
             return Err(ListError::TooLong);
         }
@@ -243,25 +238,20 @@ impl<'a> ListingScanner<'a> {
     }
 }
 
-/// Deserializes one listing entry at a time, so that a whole page of parsed entries is never in memory.
-impl<'de> Visitor<'de> for &mut ListingScanner<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of files")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
-        while self.matches_json.len() <= MAX_LIST_BYTES
-            && let Some(entry) = entries.next_element()?
-        {
-            self.process_entry(entry).map_err(serde::de::Error::custom)?;
-        }
-        Ok(())
-    }
-}
-
 impl ListEntry {
+    /// Returns what `convert` makes of the entries on `page`. They are parsed one at a time, because their unknown fields are trees.
+    pub(crate) fn filter_page<T>(
+        page: &[u8],
+        mut convert: impl FnMut(Self) -> Option<T>,
+    ) -> Result<Vec<T>, ListError> {
+        let mut results = Vec::new();
+        let parse_result = for_each_element(page, |entry| {
+            results.extend(convert(entry));
+            Ok(())
+        });
+        parse_result.map(|()| results).map_err(|_| ListError::Malformed)
+    }
+
     /// Creates a folder entry with an all-zero object ID. Clients do not use folder IDs.
     pub(crate) fn folder(path: &str) -> Self {
         Self { kind: "directory".into(), oid: "0".repeat(40), path: path.into(), ..Self::default() }

@@ -32,11 +32,9 @@ impl TableRow {
     /// # Errors
     /// Fails if `page` is not a JSON array of entries.
     pub fn parse_page(page: &[u8], source: usize) -> Result<Vec<Self>, ListError> {
-        let entries: Vec<ListEntry> =
-            serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
-        let to_row =
-            |entry: ListEntry| Self { is_folder: !entry.is_file(), file: entry.into(), source };
-        Ok(entries.into_iter().map(to_row).collect())
+        ListEntry::filter_page(page, |entry| {
+            Some(Self { is_folder: !entry.is_file(), file: entry.into(), source })
+        })
     }
 
     /// The estimated memory that the row uses.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::archive::{ExtractedFiles, SeekRead, digests_of, extract_tar};
 use super::error::ArchiveFault;
 use crate::digest::Algorithm;
+use crate::document::parse_bounded;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES};
 use crate::preset::file_name;
 use crate::record::{ArtifactRecord, RecordKind, RecordedFile, tarball_name, to_recorded_entry};
@@ -17,7 +18,7 @@ use crate::record::{ArtifactRecord, RecordKind, RecordedFile, tarball_name, to_r
 const MANIFEST: &str = "package.json";
 const SHRINKWRAP: &str = "npm-shrinkwrap.json";
 const GYP_FILE: &str = "binding.gyp";
-/// Parsed JSON takes up to a hundred times its length.
+/// A record has room for only a quarter of this.
 const MAX_MANIFEST_BYTES: usize = 1 << 20;
 /// The limit of npm.
 const MAX_NAME_BYTES: usize = 214;
@@ -80,7 +81,7 @@ fn manifest_in(found: &ExtractedFiles) -> Result<JsonFields, ArchiveFault> {
     if bytes.len() > MAX_MANIFEST_BYTES {
         return Err(ArchiveFault::Limit(MAX_MANIFEST_BYTES as u64 >> 20, "MiB in package.json"));
     }
-    serde_json::from_str(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}'))
+    parse_bounded(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').as_bytes())
         .map_err(|error| ArchiveFault::metadata(MANIFEST, error))
 }
 

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
+use crate::document::parse_bounded;
 use crate::index_table::{IndexFormat, scan_lines};
 use crate::lookup::{IndexEntry, IndexLookup, Search, search_document};
 use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
@@ -160,7 +161,7 @@ impl Preset for Crates {
     }
 
     fn with_login(&self, document: &[u8], is_required: bool) -> Option<String> {
-        let mut config: serde_json::Value = serde_json::from_slice(document).ok()?;
+        let mut config: serde_json::Value = parse_bounded(document).ok()?;
         let fields = config.as_object_mut()?;
         fields.remove("auth-required");
         fields.extend(is_required.then(|| ("auth-required".to_owned(), true.into())));

@@ -8,6 +8,7 @@ use nodejs_semver::{Range, Version};
 use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
+use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
 use crate::index_table::{IndexFormat, IndexTable, RowScanner, text_of};
 use crate::lookup::{IndexEntry, Search};
@@ -116,7 +117,7 @@ fn scan_document() -> RowScanner {
                 name: Some(name @ ("tarball" | "integrity" | "shasum")),
                 value,
             } => {
-                only_version["dist"][name] = serde_json::from_slice(value).unwrap_or_default();
+                only_version["dist"][name] = parse_bounded(value).unwrap_or_default();
             }
             JsonPiece::Close { name: "dist" } => {
                 add_version("", only_version.take().to_string().as_bytes(), table);

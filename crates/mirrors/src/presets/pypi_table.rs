@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::digest::Digest;
 use crate::document::html::{HtmlScanner, HtmlToken, attribute};
+use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
 use crate::index_table::{IndexFormat, IndexTable, RowScanner};
 use crate::lookup::{IndexEntry, Search};
@@ -106,7 +107,7 @@ fn split_query(link: &str) -> (&str, &str) {
 
 /// Parses `{"sha256": "HEX"}` from JSON, or `sha256=HEX` from HTML.
 fn parse_hashes(text: &str) -> Option<Digest> {
-    match serde_json::from_str::<Value>(text) {
+    match parse_bounded::<Value>(text.as_bytes()) {
         Ok(hashes) => ["sha256", "sha512", "sha1"]
             .into_iter()
             .find_map(|name| format!("{name}:{}", hashes.get(name)?.as_str()?).parse().ok()),

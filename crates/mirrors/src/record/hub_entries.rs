@@ -1,10 +1,11 @@
 //! Copies cached Hugging Face metadata and file listings into a commit's artifact record.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
+use crate::document::bounded::for_each_element;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::hub::{HubQuery, HubRepository, HubRequest, ListEntry, ListingScanner};
 use crate::preset::UpstreamLocation;
@@ -15,34 +16,49 @@ const MAX_LIST_BYTES: usize = 4 << 20;
 /// The fields of `siblings` that are left out of the record. `siblings` is the file list in the hub's repository metadata. These fields are
 /// redundant, because the commit's own file listing has the same information.
 const DERIVED_FIELDS: [&str; 3] = ["blobId", "lfs", "size"];
-
-#[derive(Deserialize)]
-struct Description {
-    sha: Option<String>,
-    #[serde(default)]
-    siblings: Option<Vec<ServiceEntry>>,
-    #[serde(flatten)]
-    others: JsonFields,
-}
+/// Maximum length of the fields of a description that are parsed. A record has no room for more, even without white space and secrets.
+const MAX_PARSED_BYTES: usize = MAX_ENTRY_BYTES * 3 / 2;
 
 /// Extracts the repository metadata that cannot be derived from the file listing. Returns `None` if `document` is malformed or describes a
 /// different commit.
 pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
-    let Description { sha, siblings, others: mut other_fields } =
-        serde_json::from_slice(document).ok()?;
-    if sha.is_some_and(|sha| sha != commit) {
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(document).ok()?;
+    let [sha, siblings] =
+        ["sha", "siblings"].map(|name| fields.remove(name).map_or("null", RawValue::get));
+    if serde_json::from_str::<Option<String>>(sha).ok()?.is_some_and(|sha| sha != commit) {
         return None;
     }
-    let extra_fields_of = |sibling: ServiceEntry| {
-        let mut fields = sibling.fields();
-        fields.retain(|name, _| !DERIVED_FIELDS.contains(&name.as_str()));
-        (fields.len() > 1).then_some(Value::Object(fields))
-    };
-    let siblings: Vec<_> = siblings.into_iter().flatten().filter_map(extra_fields_of).collect();
+    let siblings = if siblings == "null" { Vec::new() } else { extra_fields_of(siblings)? };
+    let len_of = |(name, value): &(String, &RawValue)| name.len() + value.get().len();
+    let mut fields = Vec::from_iter(fields);
+    fields.sort_by_key(len_of);
+    let mut other_fields = JsonFields::new();
+    let mut parsed_bytes = 0;
+    for field in fields {
+        parsed_bytes += len_of(&field);
+        if parsed_bytes <= MAX_PARSED_BYTES {
+            other_fields.insert(field.0, serde_json::from_str(field.1.get()).ok()?);
+        }
+    }
     if !siblings.is_empty() {
         other_fields.insert("siblings".into(), siblings.into());
     }
     Some(ServiceEntry::for_record(other_fields, MAX_ENTRY_BYTES))
+}
+
+/// Returns the `siblings` that have more than a name and [`DERIVED_FIELDS`]. It ends the list once a record would drop it for its length.
+fn extra_fields_of(siblings: &str) -> Option<Vec<Value>> {
+    let mut extras = Vec::new();
+    let mut parsed_bytes = 0;
+    let parse_result = for_each_element(siblings.as_bytes(), |mut fields: JsonFields| {
+        fields.retain(|name, _| !DERIVED_FIELDS.contains(&name.as_str()));
+        if fields.len() > 1 && parsed_bytes <= MAX_PARSED_BYTES {
+            parsed_bytes += serde_json::to_string(&fields)?.len();
+            extras.push(fields.into());
+        }
+        Ok(())
+    });
+    parse_result.ok().map(|()| extras)
 }
 
 /// Copies repository and per-file metadata into `model` from `pages`, which are cached hub responses as `(path, body)`. Responses to
@@ -81,16 +97,13 @@ fn add_lists(model: &mut ArtifactRecord, listing_pages: &[&[u8]]) {
     let files: HashMap<_, _> = model.files.iter().map(|file| (file.name.as_str(), file)).collect();
     let folders: BTreeSet<_> = model.files.iter().flat_map(RecordedFile::folders).collect();
     let mut entries = BTreeMap::<String, ServiceEntry>::new();
-    for listed_entry in listing_pages
-        .iter()
-        .flat_map(|page| serde_json::from_slice::<Vec<ListEntry>>(page).unwrap_or_default())
-    {
+    let mut add_entry = |listed_entry: ListEntry| {
         let derived_entry = match files.get(listed_entry.path.as_str()) {
             Some(file) => ListEntry::file(&model.version, &file.name, file.size, &file.digest),
             None if folders.contains(listed_entry.path.as_str()) => {
                 ListEntry::folder(&listed_entry.path)
             }
-            None => continue,
+            None => return Ok(()),
         };
         let mut fields = fields_of(entries.get(&listed_entry.path));
         fields.extend(listed_entry.fields_differing_from(&derived_entry));
@@ -98,6 +111,11 @@ fn add_lists(model: &mut ArtifactRecord, listing_pages: &[&[u8]]) {
             entries
                 .insert(listed_entry.path, ServiceEntry::for_record(fields, MAX_FILE_ENTRY_BYTES));
         }
+        Ok(())
+    };
+    for page in listing_pages {
+        // These fields are optional, so a malformed page gives those before its fault.
+        drop(for_each_element(page, &mut add_entry));
     }
     let mut total_bytes = 0;
     entries.retain(|_, entry| {

@@ -2,12 +2,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::Response;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{is_lower_hex, is_word};
 use super::rules::{KindRules, PackagePage, ok_response};
 use crate::digest::Algorithm;
+use crate::document::parse_bounded;
 use crate::preset::percent_decode;
 
 /// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
@@ -106,7 +108,11 @@ pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) ->
 
 /// Extracts the tags from a registry's `tags/list` response.
 pub fn tags_in(list: &[u8]) -> Vec<String> {
-    parse_array_field(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
+    #[derive(Deserialize)]
+    struct TagList {
+        tags: Vec<String>,
+    }
+    serde_json::from_slice(list).map(|TagList { tags }| tags).unwrap_or_default()
 }
 
 /// Builds an OCI referrers response by merging the registry's cached `lists` with the descriptors in `recorded_referrers`.
@@ -116,9 +122,8 @@ pub fn referrer_list(
     query: &str,
 ) -> Response<String> {
     let artifact_type = parameter(query, "artifactType");
-    let descriptors = recorded_referrers
-        .into_iter()
-        .chain(lists.iter().flat_map(|list| parse_array_field(list, "manifests")));
+    let descriptors =
+        recorded_referrers.into_iter().chain(lists.iter().flat_map(|list| manifests_in(list)));
     let descriptors = descriptors.filter(|descriptor| {
         artifact_type
             .as_ref()
@@ -137,9 +142,12 @@ pub fn referrer_list(
     response
 }
 
-fn parse_array_field(document: &[u8], name: &str) -> Vec<Value> {
-    let document: Value = serde_json::from_slice(document).unwrap_or_default();
-    document[name].as_array().cloned().unwrap_or_default()
+fn manifests_in(list: &[u8]) -> Vec<Value> {
+    #[derive(Deserialize)]
+    struct ReferrerList {
+        manifests: Vec<Value>,
+    }
+    parse_bounded(list).map(|ReferrerList { manifests }| manifests).unwrap_or_default()
 }
 
 fn parameter(query: &str, name: &str) -> Option<String> {

@@ -25,6 +25,7 @@ mod releases;
 mod rules;
 mod stored;
 
+pub use crate::document::parse_bounded;
 pub use crate::entry::ServiceEntry;
 pub use crate::kind::{ArtifactShape, RecordKind};
 pub(crate) use artifact::MAX_ALIASES;

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::RecordKind;
 use super::pypi_link::{escape_html, file_name_of_url, is_anchor};
+use crate::document::bounded::{MEMBER_BYTES, max_tree_bytes, tree_bytes};
 use crate::document::html::{HtmlScanner, HtmlToken, attribute};
 use crate::document::split::{JsonPiece, JsonSplitter};
 
@@ -27,6 +28,11 @@ pub struct PageExcerpt {
     /// `None` until the first byte has shown the format.
     scanner: Option<Scanner>,
     text: Vec<u8>,
+    page_bytes: usize,
+    /// The memory that the package's fields take when parsed.
+    fields_tree_bytes: usize,
+    /// The same for the largest chosen entry. Entries are parsed one at a time.
+    entry_tree_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -54,12 +60,20 @@ struct PythonFile {
 impl PageExcerpt {
     /// Begins the excerpt of a page of this kind of package.
     pub fn new(kind: RecordKind) -> Self {
-        Self { kind, scanner: None, text: Vec::new() }
+        Self {
+            kind,
+            scanner: None,
+            text: Vec::new(),
+            page_bytes: 0,
+            fields_tree_bytes: 0,
+            entry_tree_bytes: 0,
+        }
     }
 
     /// Reads the next bytes of the page, and asks `is_chosen` about each entry that they complete.
     pub fn push(&mut self, bytes: &[u8], mut is_chosen: impl FnMut(PageEntry<'_>) -> bool) {
-        let Self { kind, scanner, text } = self;
+        let Self { kind, scanner, text, page_bytes, fields_tree_bytes, entry_tree_bytes } = self;
+        *page_bytes += bytes.len();
         if scanner.is_none() {
             *scanner = bytes.trim_ascii_start().first().map(|first| match first {
                 b'{' => {
@@ -71,9 +85,14 @@ impl PageExcerpt {
         }
         match scanner.as_mut().filter(|_| text.len() <= MAX_EXCERPT_BYTES) {
             Some(Scanner::Json(splitter)) => splitter.push(bytes, |piece| {
-                if json_entry(*kind, piece).is_none_or(&mut is_chosen) {
-                    append_piece(text, piece);
+                match json_entry(*kind, piece).map(&mut is_chosen) {
+                    Some(false) => return,
+                    Some(true) => {
+                        *entry_tree_bytes = piece_tree_bytes(piece).max(*entry_tree_bytes)
+                    }
+                    None => *fields_tree_bytes += piece_tree_bytes(piece),
                 }
+                append_piece(text, piece);
             }),
             Some(Scanner::Html(scanner)) => scanner.push(bytes, |token| {
                 let HtmlToken::Tag(tag) = token else { return };
@@ -88,10 +107,11 @@ impl PageExcerpt {
         }
     }
 
-    /// Returns the excerpt, or `None` if the page is malformed or the excerpt too long.
+    /// Returns the excerpt, or `None` if the page is malformed or if the excerpt is too long or would take too much memory to parse.
     pub fn finish(mut self) -> Option<Vec<u8>> {
         if let Some(Scanner::Json(splitter)) = self.scanner {
-            if !splitter.finish() {
+            let tree_bytes = self.fields_tree_bytes + self.entry_tree_bytes;
+            if !splitter.finish() || tree_bytes > max_tree_bytes(self.page_bytes) {
                 return None;
             }
             self.text.push(b'}');
@@ -123,6 +143,16 @@ fn append_piece(text: &mut Vec<u8>, piece: JsonPiece<'_>) {
             text.extend(closing_bracket);
         }
         JsonPiece::Close { .. } => {}
+    }
+}
+
+fn piece_tree_bytes(piece: JsonPiece<'_>) -> usize {
+    match piece {
+        JsonPiece::Scalar { value, .. } | JsonPiece::Item { value, .. } => {
+            MEMBER_BYTES + tree_bytes(value)
+        }
+        JsonPiece::Open { .. } => MEMBER_BYTES + tree_bytes(b"{}"),
+        JsonPiece::Close { .. } => 0,
     }
 }
 

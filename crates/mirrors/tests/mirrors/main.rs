@@ -10,6 +10,7 @@ mod filter;
 mod hubs;
 mod install_plans;
 mod lists;
+mod memory;
 mod names;
 mod packages;
 mod packing;

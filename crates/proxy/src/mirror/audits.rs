@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderMap, Method};
 use straightway_mirrors::{Audit, DocumentFilter, Preset};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -16,7 +17,9 @@ use crate::upstream::RequestBody;
 
 /// Maximum length of an audit that is searched for own names, as it is sent and unpacked.
 const MAX_FILTERED_BYTES: usize = 16 << 20;
-pub(crate) const UNREADABLE_MESSAGE: &str = "this mirror has own names, which it leaves out of audits, so an audit must be JSON of at most 16 MiB, plain or in gzip";
+/// Limits the audits that are unpacked at once, because a few KB of gzip can stand for the longest one.
+static UNPACKING: Semaphore = Semaphore::const_new(4);
+pub(crate) const UNREADABLE_MESSAGE: &str = "this mirror has own names, which it leaves out of audits, so an audit must be JSON of at most 16 MiB, plain or in gzip; if it is, the node was busy, so send it again";
 
 impl MirrorService {
     /// Whether `request` is an audit that may have to be filtered.
@@ -36,28 +39,32 @@ impl MirrorService {
     ) -> BoxFuture<'a, Option<(Arc<ProxyRequest>, RequestBody)>> {
         let body = read_all(body, MAX_FILTERED_BYTES);
         Box::pin(async move {
-            let sent = timeout(request.route.settings.response_timeout, body).await.ok()?.ok()?;
+            let wait = request.route.settings.response_timeout;
+            let sent = timeout(wait, body).await.ok()?.ok()?;
+            // Each blocking task holds the permit, because it goes on if the client leaves.
+            let permit = timeout(wait, UNPACKING.acquire()).await.ok()?.ok()?;
             let parse = {
                 let request = request.clone();
                 let sent = sent.clone();
                 move || {
                     let text = decode_audit(&request.headers, &sent, MAX_FILTERED_BYTES)?;
-                    let mut audit = Audit::parse(request.original.path_and_query.path(), &text)?;
-                    Some((audit.names(), audit))
+                    let audit = Audit::parse(request.original.path_and_query.path(), text)?;
+                    Some((audit, permit))
                 }
             };
-            let (names, audit) = spawn_blocking(parse).await.ok()??;
+            let (audit, permit) = spawn_blocking(parse).await.ok()??;
             let mut own_names = BTreeSet::new();
-            for name in names {
-                if self.is_own_name(&request.route, name.clone()).await {
-                    own_names.insert(name);
+            for name in audit.names() {
+                if self.is_own_name(&request.route, name.to_owned()).await {
+                    own_names.insert(name.to_owned());
                 }
                 tokio::task::consume_budget().await;
             }
             if own_names.is_empty() {
                 return Some((request.clone(), to_request_body(sent)));
             }
-            let text = spawn_blocking(move || audit.without(&own_names)).await.ok()?;
+            let filter = move || Some((audit.without(&own_names)?, permit));
+            let (text, _) = spawn_blocking(filter).await.ok()??;
             let mut headers = request.headers.clone();
             headers.remove(CONTENT_ENCODING);
             headers.insert(CONTENT_LENGTH, text.len().into());
