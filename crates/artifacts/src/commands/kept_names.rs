@@ -30,6 +30,9 @@ pub struct KeptNames {
     /// The number of these, including those that `spared` leaves out.
     #[serde(skip_serializing_if = "is_default")]
     pub spared_total: usize,
+    /// Whether the purge removes its objects one by one, because it covers a key of an own version.
+    #[serde(skip)]
+    pub is_split: bool,
     /// The tags that move or go, also those of imported versions that are not kept.
     #[serde(flatten)]
     pub tags: TagChanges,
@@ -42,8 +45,9 @@ impl KeptNames {
         let items = state.items_covered_by(purges.iter().cloned());
         let (spared, taken): (Vec<_>, Vec<_>) =
             items.iter().partition(|id| state.item(id).is_some_and(Item::is_own));
+        let is_split = purges.iter().any(|purge| state.has_own_file_in(purge));
         let tags = state.tag_changes(&Command::PurgeSparingOwn { purges, tagged_keys: Vec::new() });
-        Self { tags, ..Self::from_items(state, taken, spared) }
+        Self { is_split, tags, ..Self::from_items(state, taken, spared) }
     }
 
     pub(super) fn from_removal(ledger: &Ledger, name: &ArtifactName, removal: &Removal) -> Self {
@@ -72,7 +76,7 @@ impl KeptNames {
         let (names, total) = truncate(taken.into_iter().filter_map(kept_name).collect(), 0);
         let spared = spared.into_iter().map(|id| kept_name(id).unwrap_or_else(|| id.to_string()));
         let (spared, spared_total) = truncate(spared.collect(), 0);
-        Self { names, total, spared, spared_total, tags: TagChanges::default() }
+        Self { names, total, spared, spared_total, ..Self::default() }
     }
 
     /// Whether no kept artifact is affected.

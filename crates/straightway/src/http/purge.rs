@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
 use straightway_artifacts::Requester;
 use straightway_artifacts::commands::KeptNames;
-use straightway_cache::{MAX_KEY_BYTES, Purge};
+use straightway_cache::{MAX_KEY_BYTES, Observer as _, Purge};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -126,7 +126,11 @@ async fn purge_exact_or_normalized(
     requester: &Requester,
 ) -> Result<(ObjectCount, KeptNames), Problem> {
     let normalized_target = normalize_purge(&target);
-    let (mut outcome, mut kept_names) = node.artifacts.purge(target, requester).await?;
+    let (mut outcome, mut kept_names) = node.artifacts.purge(target.clone(), requester).await?;
+    // The cache has reported only the keys that it had, but a subscriber may have others. A cluster reports the entry of its log.
+    if kept_names.is_split && node.cluster().is_none() && !matches!(target, Purge::Key(_)) {
+        node.feed.observer().purged(&target);
+    }
     if let Some(normalized_target) =
         normalized_target.filter(|_| outcome.objects == 0 && outcome.complete)
     {

@@ -2,6 +2,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use straightway_testing::http::Incoming;
 use straightway_testing::{random_bytes, wait_until};
 
 use crate::origins::releases::{Release, Services, Source};
@@ -100,7 +101,18 @@ fn a_purge_takes_all_but_own_versions_and_names_those() {
     }
     assert_eq!(purge(site, &["--prefix", "/pypi/simple/"]), json!({ "purged": 0 }));
     assert_eq!(site.node.client().request("PUT", "/object", &[], Some(b"x")).unwrap().status, 201);
+    let mut events = Incoming::open(
+        site.node.admin,
+        "GET",
+        "/events?kind=purged",
+        &["accept: text/event-stream"],
+    )
+    .unwrap();
     let printed = stderr(site, &["purge", "--all"]);
+    let mut seen = Vec::new();
+    while !seen.ends_with(br#""scope":"all""#) {
+        seen.extend(events.next(1));
+    }
     assert!(printed.contains("spared 4 own versions") && printed.contains(WHEEL), "{printed}");
 
     team.site.kill_and_start();
