@@ -6,7 +6,7 @@ use super::proxy::succeeds;
 use super::{Tally, WHICH};
 
 /// The commit of the release whose members must work beside today's.
-const PREVIOUS_RELEASE: &str = "649aaad4";
+const PREVIOUS_RELEASE: &str = "0809b0f2";
 /// The environment variable that gives the tests the path of the previous release's program.
 pub(super) const VARIABLE: &str = "STRAIGHTWAY_OLD_BINARY";
 

@@ -51,14 +51,6 @@ fn mixed_site(previous: Setup, routes: &str, flags: &[&str]) -> ClusterSite {
     site
 }
 
-#[track_caller]
-fn assert_too_old(site: &ClusterSite, words: &[&str]) {
-    let output = site.nodes.cli(OLD, words);
-    let text = printed(&output);
-    assert!(!output.status.success(), "{words:?}: {text}");
-    assert!(text.contains("too old") && text.contains("upgrade it"), "{words:?}: {text}");
-}
-
 /// Returns the path of a bundle with all that the site keeps, which a new node serves as `newest`.
 #[track_caller]
 fn back_up(site: &ClusterSite, at: usize, services: &Services, newest: &[Release]) -> String {
@@ -182,14 +174,12 @@ fn kept_content_is_served_and_purged_throughout_an_upgrade() {
 }
 
 #[test]
-fn a_tag_is_refused_by_an_old_member_and_holds_on_all_if_a_new_one_sets_it() {
+fn a_tag_holds_on_all_whichever_release_sets_it() {
     let Some(previous) = previous_release() else { return };
     let services = Services::start();
     let site = mixed_site(previous, &services.routes(), &["--offline"]);
     let [good, bad] = [(); 2].map(|()| Shipment::publish(&services, "demo"));
     site.import(OLD, &good);
-    assert_too_old(&site, &["import", bad.bundle.path().to_str().unwrap(), "--dry-run"]);
-    assert_too_old(&site, &["confirm"]);
     site.assert_served(None, &good.releases);
     let tagged = &good.releases[..2];
     let names = tagged.iter().map(|release| {
@@ -199,12 +189,9 @@ fn a_tag_is_refused_by_an_old_member_and_holds_on_all_if_a_new_one_sets_it() {
     });
     let rollbacks: Vec<_> = names.zip(["main", "latest"]).collect();
     site.import(NEW, &bad);
-    for (name, tag) in &rollbacks {
-        assert_too_old(&site, &["tag", name, tag]);
-    }
     site.assert_served(None, &bad.releases);
-    for (name, tag) in &rollbacks {
-        site.run(NEW, &["tag", name, tag]);
+    for ((name, tag), at) in rollbacks.iter().zip([NEW, OLD]) {
+        site.run(at, &["tag", name, tag]);
     }
     site.assert_served(None, tagged);
     for client in site.clients(None) {
@@ -217,7 +204,7 @@ fn a_tag_is_refused_by_an_old_member_and_holds_on_all_if_a_new_one_sets_it() {
 }
 
 #[test]
-fn a_repair_is_refused_by_an_old_member_and_mends_all_through_a_new_one() {
+fn a_repair_mends_the_members_of_both_releases() {
     let Some(previous) = previous_release() else { return };
     let services = Services::start();
     let mut site = mixed_site(previous, &services.routes(), &["--offline"]);
@@ -243,7 +230,6 @@ fn a_repair_is_refused_by_an_old_member_and_mends_all_through_a_new_one() {
     }
     site.settle();
     let repair = ["import", &bundle, "--repair"];
-    assert_too_old(&site, &repair);
     let verify = [&["verify"], &Source::KINDS.map(Source::prefix)[..]].concat();
     for at in [NEW, OLD] {
         let output = site.nodes.cli(at, &verify);
@@ -254,6 +240,55 @@ fn a_repair_is_refused_by_an_old_member_and_mends_all_through_a_new_one() {
     for at in [NEW, OLD] {
         site.run(at, &verify);
     }
+}
+
+#[test]
+fn members_of_both_releases_agree_on_what_a_purge_or_keep_leaves_of_an_own_version() {
+    const WEIGHTS: &str = "/huggingface/acme/model/resolve/main/weights";
+    let Some(previous) = previous_release() else { return };
+    let services = Services::start();
+    let mut site = mixed_site(previous, &services.routes(), &["--offline"]);
+    let model = tempfile::tempdir().unwrap();
+    fs::write(model.path().join("weights"), "own").unwrap();
+    let folder = model.path().to_str().unwrap();
+    site.run(OLD, &["import", folder, "--as", "huggingface:acme/model", "--keep", "forever"]);
+    let name = site.keeps(NEW, "")[0]["name"].as_str().unwrap().to_owned();
+    let public = Shipment::publish(&services, "public");
+    site.import(OLD, &public);
+    site.wait_for_all_replicas();
+    let assert_agreement = |site: &ClusterSite, keep_count: usize| {
+        for (at, client) in site.clients(None).into_iter().enumerate() {
+            assert_eq!(eventually(WEIGHTS, || client.found(WEIGHTS)).text(), "own");
+            let keeps = site.keeps(at, "");
+            assert_eq!(keeps.len(), keep_count, "at {at}: {keeps:?}");
+            assert!(keeps.iter().all(|keep| keep["kept_until_ms"].is_null()), "{keeps:?}");
+        }
+    };
+
+    for time in ["1h", "0"] {
+        site.run(NEW, &["warm", "--keep", time, &name]);
+        assert_agreement(&site, 5);
+    }
+    eventually("the purge is refused", || {
+        let text = printed(&site.nodes.cli(NEW, &["purge", "--all"]));
+        if text.contains("upgrade that member") { Ok(()) } else { Err(text) }
+    });
+    site.assert_served(None, &public.releases);
+    site.run(NEW, &["purge", "--prefix", "/npm/"]);
+    site.run(NEW, &["purge", "--prefix", "huggingface:"]);
+    assert_agreement(&site, 3);
+
+    // The last old member is away, and cannot read the purge when it returns.
+    upgrade(&mut site.nodes, 1);
+    site.settle();
+    site.nodes.kill(OLD);
+    site.settle();
+    let report = site.run(NEW, &["purge", "--all"]);
+    assert!(report.contains("spared 1 own version"), "{report}");
+    site.nodes.restart(OLD);
+    site.settle();
+    assert_agreement(&site, 1);
+    site.assert_not_served(None, &public.releases);
 }
 
 #[test]
