@@ -11,6 +11,7 @@
 //! presets need only [`Preset::about`], [`Preset::client_setup`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
+mod account;
 mod audit;
 pub mod bundle;
 mod client_setup;
@@ -38,6 +39,7 @@ mod subject;
 mod ties;
 mod xet;
 
+pub use account::AccountRequest;
 pub use audit::Audit;
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken};
 pub use digest::{Algorithm, Digest, Hasher};

@@ -4,6 +4,7 @@ use std::fmt;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
+use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;
@@ -146,6 +147,11 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// If the path is the service's "whoami" endpoint, returns a response that identifies the given user.
     fn whoami(&self, _path: &str, _user: &str) -> Option<Response<String>> {
+        None
+    }
+
+    /// Classifies a write whose path or body may hold a password or a token.
+    fn account_request(&self, _path: &str) -> Option<AccountRequest> {
         None
     }
 

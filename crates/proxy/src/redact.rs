@@ -33,9 +33,16 @@ const CONDA_PATH_MARKERS: [&str; 9] = [
     "/channeldata",
     ".conda",
 ];
+/// The endpoints of npm that are followed by a token, as in `npm logout`.
+const NPM_TOKEN_FOLDERS: [&str; 2] = ["/-/user/token/", "/-/npm/v1/tokens/token/"];
 
-/// Redacts the user and password, the conda token and secret query values in a URL or request target. Borrows `url` if it has no secrets.
+/// Redacts the user and password, the token of conda or npm, and secret query values in a URL or request target. Borrows `url` if it has no secrets.
 pub fn redacted(url: &str) -> Cow<'_, str> {
+    for folder in NPM_TOKEN_FOLDERS {
+        if let Some((before, _)) = url.split_once(folder) {
+            return Cow::Owned(format!("{}{folder}{PLACEHOLDER}", redact_login_and_query(before)));
+        }
+    }
     match split_at_conda_token(url) {
         Some((before, after)) => Cow::Owned(
             redact_login_and_query(&format!("{before}/t/{PLACEHOLDER}{after}")).into_owned(),
@@ -113,6 +120,8 @@ mod tests {
         for (url, shown) in [
             ("/token=a", "/token=a"),
             ("/a?", "/a?"),
+            ("http://u:p@h/npm/-/user/token/s/s", "http://*@h/npm/-/user/token/*"),
+            ("/npm/-/npm/v1/tokens/token/s", "/npm/-/npm/v1/tokens/token/*"),
             ("/conda/t/s/main/a?sig=s", "/conda/t/*/main/a?sig=*"),
             ("http://u:p@h/t/s/main/noarch/a.tar.bz2", "http://*@h/t/*/main/noarch/a.tar.bz2"),
             ("/debian/pool/main/t/tar/tar.deb", "/debian/pool/main/t/tar/tar.deb"),

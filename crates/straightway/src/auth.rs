@@ -223,7 +223,12 @@ impl Tokens {
     /// Whether any `Authorization` header contains one of this node's tokens, even a token that grants nothing for this request. Such a
     /// token must not be forwarded to an origin.
     pub(crate) fn is_any_presented(&self, headers: &HeaderMap) -> bool {
-        credentials::all_secrets(headers).any(|secret| self.rules.read().has_token(&secret))
+        credentials::all_secrets(headers).any(|secret| self.has(&secret))
+    }
+
+    /// Whether `secret` is one of this node's tokens, whatever it allows.
+    pub(crate) fn has(&self, secret: &[u8]) -> bool {
+        self.rules.read().tokens_with_digest(&digest(secret)).count() > 0
     }
 }
 
@@ -266,10 +271,6 @@ impl AccessRules {
             .iter()
             .filter(|token| token.has_digest(digest) && token.allows(GuardedAction::List("/")));
         readers.max_by_key(|token| token.access)
-    }
-
-    fn has_token(&self, secret: &[u8]) -> bool {
-        self.tokens_with_digest(&digest(secret)).count() > 0
     }
 
     fn authorize(&self, secret: &[u8], action: GuardedAction<'_>) -> Result<(), TokenRefusal> {

@@ -2,6 +2,7 @@
 use http::Response;
 
 use super::npm_table::{search_package, version_entry};
+use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::is_hex;
 use crate::document::Rewrite;
@@ -93,6 +94,10 @@ impl Preset for Npm {
         (path == "-/whoami").then(|| {
             no_store_response(ACCEPT_FULL, serde_json::json!({ "username": user }).to_string())
         })
+    }
+
+    fn account_request(&self, path: &str) -> Option<AccountRequest> {
+        AccountRequest::of_npm(path)
     }
 
     fn ping(&self, path: &str) -> Option<Response<String>> {

@@ -1,4 +1,5 @@
 //! Handles requests that match a route, from the cache or the origin.
+pub(super) mod account;
 pub(super) mod plain;
 pub(super) mod publish;
 mod reply;

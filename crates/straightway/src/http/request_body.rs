@@ -23,6 +23,8 @@ pub(crate) enum RequestBody {
     Http1(Box<Http1Body>),
     /// The body of an HTTP/2 request. Boxed to keep the enum small for requests without a body.
     Http2(Box<Http2Body>),
+    /// A whole body that the node has already read.
+    Received(Box<Bytes>),
 }
 
 /// The body of an HTTP/1 request. Notifies the connection once it is fully read, because the connection must not free its parser earlier.
@@ -115,6 +117,10 @@ impl Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, RequestBodyError>>> {
         match self.get_mut() {
             Self::Empty => Poll::Ready(None),
+            Self::Received(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Self::Received(bytes) => {
+                Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut **bytes)))))
+            }
             Self::Http1(body) => body.poll_frame(cx).map_err(RequestBodyError::from),
             Self::Http2(body) => body.poll_frame(cx).map_err(RequestBodyError::from),
         }
@@ -123,6 +129,7 @@ impl Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Empty => true,
+            Self::Received(bytes) => bytes.is_empty(),
             Self::Http1(body) => body.incoming.is_end_stream(),
             Self::Http2(body) => body.peeked_chunk.is_none() && body.stream.is_end_stream(),
         }
@@ -131,6 +138,7 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Empty => SizeHint::with_exact(0),
+            Self::Received(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Self::Http1(body) => body.incoming.size_hint(),
             Self::Http2(body) => body.remaining.map(SizeHint::with_exact).unwrap_or_default(),
         }

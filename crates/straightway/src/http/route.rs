@@ -95,6 +95,12 @@ async fn respond(
     if parts.method == Method::OPTIONS && welcome::asks_for_mirrors(parts) {
         return welcome::mirrors_response(exchange, parts, refusal);
     }
+    if let Some(request) = proxied::account::classify(exchange.node(), parts, refusal.as_ref())
+        && let Some(response) =
+            Box::pin(proxied::account::answer(exchange, request, parts, body)).await?
+    {
+        return Ok(response);
+    }
     let refusal = match (refusal, exchange.node().proxy()) {
         (Some(problem), _) => Some(problem),
         (None, None) => check_host(exchange, parts),
