@@ -50,6 +50,7 @@ pub use mirror::document_reader::DocumentError;
 pub use mirror::for_buckets::StoredFileFilter;
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
+pub use mirror::own_uploads::UploadedNames;
 pub use mirror::page_spans::{PageSpan, PageSpanCache};
 pub use mirror::public_links::use_public_links;
 pub use mirror::transfer;

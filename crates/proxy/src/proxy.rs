@@ -278,6 +278,9 @@ impl Proxy {
                     self.mirrors.answer_own_name(request, Some(body), StepSource::Cache).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
+            if let Some(refusal) = self.mirrors.refusal_of_upload(request, &extensions).await {
+                return refusal;
+            }
             if matches!(request.method, http::Method::GET | http::Method::HEAD)
                 && let Some(message) =
                     request.route.refusal_of_unjudged(&request.original.path_and_query)

@@ -72,8 +72,10 @@ impl Preset for Npm {
         // Also check the package at the start of the path, which is where a registry looks. `subject` reads a tarball's package from the
         // end of the path, so the two may differ.
         let path = percent_decode(&location.path);
+        // `npm stage publish` uploads to a folder of its own.
+        let path = path.strip_prefix("-/stage/package/").unwrap_or(&path);
         let leading_package =
-            Some(package_of(&path)).filter(|name| location.host.is_none() && is_package(name));
+            Some(package_of(path)).filter(|name| location.host.is_none() && is_package(name));
         leading_package.map(str::to_owned).into_iter().collect()
     }
 

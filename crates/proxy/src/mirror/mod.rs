@@ -49,6 +49,7 @@ pub(crate) mod local;
 mod made_pages;
 mod media_type;
 mod member_links;
+pub(crate) mod own_uploads;
 pub(crate) mod page_spans;
 mod paths_info;
 mod permit;

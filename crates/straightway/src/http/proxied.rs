@@ -61,7 +61,7 @@ pub(super) async fn handle(
     }
     let mut may_write = true;
     // A member's writes store the files of an import, which it has checked itself.
-    if route.has_own_names() && !exchange.client.is_member() {
+    if publish::checks_writes(exchange.node(), &route, &parts) && !exchange.client.is_member() {
         if let Some(write) = PackageWrite::of(&route, &parts) {
             let may_forward = authorize_forward(exchange, &route, &parts);
             let upload =

@@ -159,3 +159,37 @@ fn only_a_readable_upload_of_another_name_goes_on_and_only_with_a_login_for_the_
         assert_eq!(send(&site, request, login, &[], body).status, 202, "{request}");
     }
 }
+
+#[test]
+fn an_own_name_is_not_uploaded_to_the_service_once_it_is_no_longer_reserved() {
+    let site = Site::start(TOKENS);
+    let put = |request, name, version| {
+        send(&site, request, "writer", &[], &document(name, version, "latest", b"")).status
+    };
+    assert_eq!(post(&site, "/pypi/", "writer", &form("acme-tools", "1", b"")).status, 200);
+    assert_eq!(put("PUT /npm/@acme%2fui", "@acme/ui", "1.0.0"), 200);
+    let (file_name, archive) = wheel("public", "1", "py3-none-any", b"");
+    let late_name = form_of(&[], (&file_name, &archive), &[("name", "Acme.Tools")]);
+    for (old, new) in [("acme", "other"), ("own_names", "#")] {
+        site.edit_settings(|settings| settings.replace(old, new));
+        for login in ["writer", "mine"] {
+            for path in ["/pypi/", "/pypi", "/pypi/legacy/"] {
+                for body in [&form("ACME_tools", "2", b""), &late_name] {
+                    let answer = post(&site, path, login, body);
+                    assert!(answer.status == 403 && answer.text().contains("own_names"), "{path}");
+                }
+            }
+        }
+        assert_eq!(put("PUT /npm/@acme%2fui", "@acme/ui", "2.0.0"), 403);
+        assert_eq!(put("PUT /npm/@ACME%2fui", "@ACME/ui", "2.0.0"), 403);
+        assert_eq!(put("POST /npm/-/stage/package/@acme%2fui", "@acme/ui", "2.0.0"), 403);
+        assert_eq!(site.service.lines(), [""; 0]);
+    }
+    let public = form("public", "1", b"");
+    for login in ["", "writer", "mine"] {
+        assert_eq!(post(&site, "/pypi/legacy/", login, &public).status, 202);
+    }
+    assert!(site.service.asked("/python/legacy/").iter().all(|asked| asked.body == public));
+    assert_eq!(put("PUT /npm/public", "public", "1.0.0"), 202);
+    assert_eq!(send(&site, "POST /plain/", "", &[], b"no form").status, 202);
+}

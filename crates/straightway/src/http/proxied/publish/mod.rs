@@ -4,6 +4,7 @@ mod rights;
 mod spool;
 mod store;
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use straightway_mirrors::UpstreamLocation;
 use straightway_mirrors::package::{PackageError, read_npm_upload, read_python_upload};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind};
-use straightway_proxy::{Proxy, Route};
+use straightway_proxy::{Proxy, Route, UploadedNames};
 
 use self::rights::UploadRights;
 use self::spool::{Spool, SpoolWriter, SpooledRange};
@@ -42,7 +43,7 @@ pub(super) enum PackageWrite {
 /// What becomes of a received body.
 enum Received {
     Package(Box<ArtifactRecord>, SpooledRange),
-    ForService(SpooledRange),
+    ForService(UploadedNames, SpooledRange),
 }
 
 impl PackageWrite {
@@ -75,6 +76,14 @@ impl PackageWrite {
     }
 }
 
+/// Whether a request may be an upload of an own name that only this module can recognize. The proxy finds the names in paths itself.
+pub(super) fn checks_writes(node: &NodeState, route: &Route, parts: &Parts) -> bool {
+    route.has_own_names()
+        || !parts.method.is_safe()
+            && is_python_index(route)
+            && node.artifacts.may_have_own_names_at(route)
+}
+
 /// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.
 pub(super) fn is_search(route: &Route, parts: &Parts) -> bool {
     is_python_index(route)
@@ -89,8 +98,8 @@ pub(in crate::http) fn complete_path(node: &NodeState, parts: &mut Parts) {
     let routes = proxy.routes.load();
     if let Ok(Some(route)) = routes.choose(host_of(&parts.uri, &parts.headers), &path)
         && route.settings.path == path
-        && route.has_own_names()
         && is_python_index(route)
+        && checks_writes(node, route, parts)
     {
         let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         let mut uri = parts.uri.clone().into_parts();
@@ -118,7 +127,9 @@ pub(super) async fn handle(
                 store::publish(exchange, proxy, &route, &parts, *package, archive).await?;
                 Ok(answer::published())
             }
-            Received::ForService(body) => pass_on(exchange, proxy, route, parts, body).await,
+            Received::ForService(names, body) => {
+                pass_on(exchange, proxy, route, parts, (names, body)).await
+            }
         }
     };
     outcome.await.unwrap_or_else(|problem| answer::refused(problem, is_python))
@@ -170,13 +181,13 @@ fn read_python(
     body: &mut dyn BufRead,
     mut spool: SpoolWriter,
 ) -> Result<Received, Problem> {
-    let mut is_reserved = false;
+    let mut names = BTreeSet::new();
     let upload = read_python_upload(content_type, &mut spool.copying(body), &mut |name| {
-        is_reserved |= rights.route.reserves(name);
+        names.insert(name.to_owned());
         rights.check_name(name)
     })?;
-    if !is_reserved {
-        return Ok(Received::ForService(spool.finish()?));
+    if !names.iter().any(|name| rights.route.reserves(name)) {
+        return Ok(Received::ForService(UploadedNames(names), spool.finish()?));
     }
     let mut archive = spool.finish()?.part(upload.archive.clone());
     Ok(Received::Package(Box::new(upload.describe(&mut archive)?), archive))
@@ -187,12 +198,14 @@ async fn pass_on(
     proxy: &Proxy,
     route: Arc<Route>,
     parts: Parts,
-    body: SpooledRange,
+    (names, body): (UploadedNames, SpooledRange),
 ) -> Result<Response<Body>, Problem> {
     let request = build_request(exchange, route, parts);
     let frames = body.into_chunks().map_ok(Frame::data).map_err(Into::into);
     let body = StreamBody::new(frames).boxed_unsync();
-    let response = proxy.forward(&request, body, Extensions::new()).await;
+    let mut extensions = Extensions::new();
+    extensions.insert(names);
+    let response = proxy.forward(&request, body, extensions).await;
     let response = respond(exchange, &request, response).await?;
     response.ok_or_else(|| Problem::new(StatusCode::BAD_GATEWAY, "the service's answer is lost"))
 }

@@ -14,7 +14,7 @@ pub(super) struct UploadRights {
     pub(super) route: Arc<Route>,
     /// Whether the client may write any path of the route. The import checks the path of the file.
     publish: Result<(), Problem>,
-    /// Whether the client may write to the service. `None` if it has no login for that.
+    /// Whether the client may write to the service. `None` if it lacks the login that a route with `own_names` demands for that.
     pass_on: Option<Result<(), Problem>>,
 }
 
@@ -35,11 +35,12 @@ impl UploadRights {
         let is_no_page = refuse_web_pages(node, headers);
         let has_service_login =
             headers.contains_key(AUTHORIZATION) && !node.tokens.is_any_presented(headers);
-        Self {
-            route: route.clone(),
-            publish: is_no_page.clone().and(publish),
-            pass_on: has_service_login.then(|| is_no_page.and(may_forward)),
-        }
+        let pass_on = if route.has_own_names() {
+            has_service_login.then(|| is_no_page.clone().and(may_forward))
+        } else {
+            Some(may_forward)
+        };
+        Self { route: route.clone(), publish: is_no_page.and(publish), pass_on }
     }
 
     pub(super) fn may_publish(&self) -> bool {
