@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) use straightway_mirrors::is_commit;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{ArtifactName, Preset, RequestedArtifact};
+use straightway_mirrors::{ArtifactName, Preset, RequestedArtifact, is_commit};
 use straightway_proxy::RepositoryRecords;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;

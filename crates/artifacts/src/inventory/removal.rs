@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use straightway_cache::Purge;
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
 use straightway_mirrors::record::{RecordKind, StoredRecord};
-use straightway_mirrors::{ArtifactName, Preset};
+use straightway_mirrors::{ArtifactName, Preset, is_commit};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
 
 use super::artifact::{Artifact, ArtifactFile};
 use super::files::FileContent;
-use super::kept::{is_commit, pointer_in};
+use super::kept::pointer_in;
 use super::repository::StoredRepository;
 use super::service::Inventory;
 use super::tags::{recorded_target, tags_of_others};

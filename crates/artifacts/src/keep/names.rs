@@ -5,7 +5,7 @@ use straightway_ledger::{
     Addition, FileRole, Hold, HoldEnd, HoldOwner, HoldSelector, Item, ItemId, Ledger, NewHold,
     Precondition, Removal, Text,
 };
-use straightway_mirrors::{ArtifactName, HubRequest};
+use straightway_mirrors::{ArtifactName, HubRequest, is_commit};
 
 use super::views::versions_of;
 use crate::inventory::{Artifact, ArtifactFile, RemovalPlan};
@@ -13,7 +13,6 @@ use crate::ledger::tag_owner;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
 const MIN_COMMIT_DIGITS: usize = 7;
-const COMMIT_DIGITS: usize = 40;
 
 /// Determines on whose behalf the version `name` is protected from eviction. The owner is the lock file `lock` if given, or else the branch
 /// or tag that the user typed, or else the exact version.
@@ -280,7 +279,7 @@ fn is_same_name(kept_name: &str, requested_name: &str) -> bool {
     let [kept_version, requested_version] = [&kept_name, &requested_name]
         .map(|name| name.version.as_deref().unwrap_or(default_version));
     let may_be_abbreviated = kept_name.kind.is_hub()
-        && kept_version.len() == COMMIT_DIGITS
+        && is_commit(kept_version)
         && requested_version.len() >= MIN_COMMIT_DIGITS;
     is_same_repository(&kept_name, &requested_name)
         && (kept_version == requested_version
