@@ -147,6 +147,13 @@ fn huggingface_promises_digests_in_tags() {
     assert_promise("huggingface", &[("etag", "W/\"{40}\"")], Some("git-sha1:{40}"));
     assert_promise("huggingface", &[("x-linked-etag", "\"****\""), ("etag", "\"{64}\"")], None);
     assert_promise("huggingface", &[("etag", "W/\"2d-Zm9v\"")], None);
+    let tag = ("x-linked-etag", "\"{64}\"");
+    let long_commit = ("x-repo-commit", "{64}");
+    let xet_hash = ("x-xet-hash", "{64}");
+    assert_promise("huggingface", &[tag, long_commit], Some("git-sha256:{64}"));
+    assert_promise("huggingface", &[tag, long_commit, ("x-linked-size", "1")], Some("sha256:{64}"));
+    assert_promise("huggingface", &[tag, xet_hash], Some("xet:{64}"));
+    assert_promise("huggingface", &[("x-linked-etag", "\"{40}\""), xet_hash], Some("xet:{64}"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AGE, DATE};
-use http::{HeaderMap, Response, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, ResponseDirectives};
 use straightway_mirrors::HubRequest;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit};
@@ -19,7 +19,7 @@ use super::permit::{HubAccess, commit_of_name};
 use crate::clock::now_ms;
 use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{
-    MirrorRequest, MirrorStep, SharedBodyId, VERIFIED_HEADER, parse_header,
+    DIGEST_HEADER, MirrorRequest, MirrorStep, SharedBodyId, VERIFIED_HEADER, parse_header,
 };
 use crate::route::LocatedResource;
 use crate::upstream::{FromBackup, OriginBody};
@@ -165,13 +165,18 @@ impl HubAccess<'_> {
         for reader in self.reader.with_anonymous_fallback().into_iter().rev() {
             let owner = Self { reader, ..self };
             for revision in [&head.commit, branch] {
-                let Some(name) =
-                    reader.get_stored(&self.file_in(revision)?, MirrorStep::Name).await
-                else {
-                    continue;
-                };
+                let path = self.file_in(revision)?;
+                let request =
+                    reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
+                // The cache still has the former entry while one with a corrected digest is being stored.
+                let arriving = reader.mirrors.in_flight.find_arriving_body(request.key(), |_| true);
+                let Some(name) = reader.get_stored_for(request).await else { continue };
                 let (name, ()) = name.head.into_parts();
-                if name.status != StatusCode::OK
+                let is_outdated = arriving.is_some_and(|arriving| {
+                    arriving.head.headers().get(DIGEST_HEADER) != name.headers.get(DIGEST_HEADER)
+                });
+                if is_outdated
+                    || name.status != StatusCode::OK
                     || commit_of_name(&name.headers) != Some(&head.commit)
                 {
                     continue;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use straightway_testing::http::Client;
-use straightway_testing::{Node, flip_on_disk, offset_of, wait_until};
+use straightway_testing::{Node, flip_on_disk, offset_of, random_bytes, wait_until};
 
 use super::sample::sha256;
 use super::{assert_refused, done, folder, git_sha1, run, start};
@@ -162,7 +162,13 @@ fn carry(repository: &Repository) -> [Value; 2] {
     assert_eq!(list.json()[1]["oid"], repository.entry["oid"]);
     done(run(&site, dir, &["verify", MODEL], b""));
     assert!(done(run(&site, dir, &["export", "--kept", "-o", "-"], b"")) == bundle);
-    let mut stat = json_of(&site, dir, &["stat", &format!("{MODEL}@{}", &commit[..8])]);
+    let abbreviated = format!("{MODEL}@{}", &commit[..8]);
+    done(run(&site, dir, &["warm", &abbreviated, "--keep", "0"], b""));
+    assert_eq!(
+        Client::connect(site.admin).unwrap().get("/api/keeps").unwrap().json()["keeps"],
+        json!([])
+    );
+    let mut stat = json_of(&site, dir, &["stat", &abbreviated]);
     done(run(&site, dir, &["rm", &format!("{MODEL}@{}", &commit[..commit.len() - 1])], b""));
     assert!(is_refused(&site, &repository.path(commit, "weights")));
     [0, 1].map(|index| stat["files"][index]["digest"].take())
@@ -243,6 +249,26 @@ fn weights_with_only_a_xet_hash_are_hashed_as_they_arrive_and_stored_once() {
 }
 
 #[test]
+fn a_slice_that_is_fetched_again_must_fit_the_sha256_with_which_the_weights_arrived() {
+    let dir = folder();
+    let dir = dir.path();
+    let repository = Repository::with_xet_hash("org/m", &random_bytes(1, 17 << 20), &[]);
+    let hub = hub(&[&repository]);
+    let node = mirror(dir, &hub);
+    done(run(&node, dir, &["warm", MODEL, "--keep", "forever"], b""));
+    let cache = dir.join("mirror");
+    let _writer = flip_on_disk(&cache, offset_of(&cache, &repository.weights[5000..5032]));
+    let other = Repository::with_xet_hash("org/m", &random_bytes(2, 17 << 20), &[]);
+    hub.otherwise(move |asked| other.answer(&asked.target, asked.field("range")));
+    assert_eq!(run(&node, dir, &["verify", MODEL], b"").status.code(), Some(1));
+    let path = repository.path("main", "weights");
+    assert!(is_refused(&node, &path));
+    let script = repository.clone();
+    hub.otherwise(move |asked| script.answer(&asked.target, asked.field("range")));
+    assert!(node.client().get(&path).unwrap().body == repository.weights);
+}
+
+#[test]
 fn a_tag_or_a_xet_hash_neither_opens_nor_spoils_the_file_of_another_repository() {
     let secret = Repository::with_sha256("org/secret", 40, b"secret");
     let reader = Repository::with_xet_hash("org/reader", b"reader", &secret.headers);
@@ -315,6 +341,22 @@ fn a_tag_that_was_misread_while_the_list_failed_is_read_again() {
     is_list_failing.store(false, Ordering::SeqCst);
     done(run(&node, dir.path(), &["warm", MODEL], b""));
     assert_eq!(node.client().get(&path).unwrap().text(), "weights");
+}
+
+#[test]
+fn an_id_of_git_that_was_stored_as_a_plain_sha256_is_read_again() {
+    let dir = folder();
+    let repository = Repository::with_sha256("org/m", 64, b"weights");
+    let hub = hub(&[&repository]);
+    let node = mirror(dir.path(), &hub);
+    let path = repository.path(&repository.commit, "config");
+    // Without the commit, the node makes the name entry that an earlier release has made.
+    let etag = format!("etag: \"{}\"", repository.config_id());
+    hub.otherwise(move |_| Reply::ok(CONFIG).with(etag.clone()));
+    assert_eq!(node.client().request("HEAD", &path, &[], None).unwrap().status, 200);
+    hub.otherwise(move |asked| repository.answer(&asked.target, asked.field("range")));
+    done(run(&node, dir.path(), &["warm", MODEL], b""));
+    assert_eq!(node.client().get(&path).unwrap().body, CONFIG);
 }
 
 /// Writes the cache of a client in which the weights are named `tag`.

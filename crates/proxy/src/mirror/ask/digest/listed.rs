@@ -36,7 +36,11 @@ impl MirrorFetch<'_> {
         // Only large files are redirected to the hub's storage.
         let is_in_storage = followed.is_cross_server
             && HubRequest::commit_of(followed.response.headers()).is_none();
-        if !is_linked_file(headers) && !is_in_storage {
+        // An earlier release has taken Git's SHA-256 for the plain one.
+        let may_be_git_id = stated.is_some_and(|digest| {
+            digest.algorithm() == Algorithm::Sha256 && digest.hex().len() == commit.len()
+        });
+        if !is_linked_file(headers) && !is_in_storage && !may_be_git_id {
             return None;
         }
         let search = Box::pin(self.find_in_list(hub_request, commit));
