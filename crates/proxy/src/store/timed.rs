@@ -7,6 +7,7 @@ use straightway_cache::{
     RawDiskCache, StoreOptions,
 };
 
+use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
 use crate::store::error::StoreError;
 use crate::store::in_cache::PendingObjectReader;
@@ -111,7 +112,8 @@ impl TimedCache {
         self.cache.retry_failed_purges().await
     }
 
-    /// Discards the objects whose keys begin with `prefix`, and counts them.
+    /// Discards the objects whose keys begin with `prefix`, and counts them. Blobs stay, because their keys begin like the variants of
+    /// their origin's root.
     pub(super) async fn discard_prefix(&self, prefix: &str) -> Result<u64, CacheError> {
         /// The number of objects removed per batch.
         const TOGETHER: usize = 64;
@@ -122,7 +124,7 @@ impl TimedCache {
         while let Some(meta) =
             self.watch.limit(DISK_TIMEOUT, || async { walk.next().await.transpose() }).await?
         {
-            if meta.key.starts_with(prefix) {
+            if meta.key.starts_with(prefix) && ResponseKey::parse(&meta.key).form != KeyForm::Blob {
                 removed_count += 1;
                 keys.push(meta.key);
             }
