@@ -84,7 +84,9 @@ impl fmt::Display for WarmSummary {
             None => write!(f, "{} fetched, {} already there", self.fetched, self.present)?,
         }
         if !self.still_kept.is_empty() {
-            write!(f, ", {} still held by another owner", self.still_kept.len())?;
+            let has_own = self.released.iter().flatten().any(|keep| keep.is_own);
+            let state = if has_own { "still kept" } else { "still held by another owner" };
+            write!(f, ", {} {state}", self.still_kept.len())?;
         }
         if self.not_stored.files > 0 {
             write!(f, ", {} not stored", self.not_stored)?;

@@ -162,10 +162,12 @@ impl Item {
 
     /// Whether this is an own version, and the hold of `owner` is its publisher's, which only its own end or a removal may end.
     ///
-    /// That is the hold of each import. Without one, the longest hold that is not a lock's stands in, because a model may have been kept
-    /// only after its import, and earlier releases let other holds replace that of an import.
+    /// That is the hold of each import, and those that earlier releases have put in its place. Without one, the longest hold that is not a
+    /// lock's stands in, because a model may have been kept only after its import.
     pub fn is_published_by(&self, owner: &HoldOwner) -> bool {
-        let is_import = |owner: &HoldOwner| matches!(owner, HoldOwner::Bundle(_));
+        let is_import = |owner: &HoldOwner| {
+            matches!(owner, HoldOwner::Bundle(_) | HoldOwner::Exact | HoldOwner::Unknown)
+        };
         if !self.is_own() {
             return false;
         }

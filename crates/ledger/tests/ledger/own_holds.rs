@@ -45,6 +45,7 @@ fn the_hold_of_the_publisher_outlasts_other_commands() {
         (bundle(), Some(7), vec![keep(lock("a"), None), keep(Exact, None), release_all()], 7),
         // An earlier release has replaced the hold of the import.
         (Exact, None, vec![keep(Exact, Some(1)), release_all()], NEVER),
+        (Exact, None, vec![keep(bundle(), Some(1)), release_all()], NEVER),
         (Unknown, Some(7), vec![keep(lock("a"), None), release_all()], 7),
     ] {
         let site = Site::with(1, [item("m@1", &["a"]).own().held(owner.clone(), days)]);
