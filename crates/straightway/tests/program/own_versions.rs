@@ -173,6 +173,23 @@ fn a_plain_route_to_the_same_origin_takes_no_own_file() {
 }
 
 #[test]
+fn the_blobs_of_an_origin_are_no_variants_of_its_root() {
+    let hub = Origin::answering(|_| {
+        Reply::ok("home").with("cache-control: max-age=600").with("vary: accept-language")
+    });
+    let url = hub.url();
+    let site = Site::connected(&format!(
+        "[[route]]\nmirror = 'huggingface'\norigin = '{url}'\n[[route]]\npath = '/'\norigin = '{url}'\n"
+    ));
+    assert_eq!(site.get("/").text(), "home");
+    let model = tempfile::tempdir().unwrap();
+    fs::write(model.path().join("weights"), "own").unwrap();
+    site.run(&["import", model.path().to_str().unwrap(), "--as", "huggingface:team/model"]);
+    site.run(&["purge", &format!("{url}/")]);
+    assert_eq!(site.get("/huggingface/team/model/resolve/main/weights").text(), "own");
+}
+
+#[test]
 fn no_shorter_keep_or_release_ends_an_own_version() {
     let team = Team::start();
     let site = &team.site;
@@ -218,5 +235,21 @@ fn an_expired_version_leaves_its_page_with_its_file() {
     for path in [&*paths[0], &paths[1], "/npm/acme/2.0.0", "/pypi/simple/acme/"] {
         assert_eq!(site.get(path).status, 404, "{path}");
     }
+    assert_eq!(services.requests(), 0);
+}
+
+#[test]
+fn an_expired_image_loses_its_tags_with_a_layer() {
+    let (image, bundle) = built_image();
+    let services = Services::start();
+    let mut site = Site::connected(&reserving(&services.routes()));
+    let archive = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&archive, bundle).unwrap();
+    site.run(&["import", archive.path().to_str().unwrap(), "--keep", "1s"]);
+    wait_until("its keep has ended", || keeps(&site).is_empty());
+    site.serves_as_newest(&image);
+    lose(&mut site, &[(&image.path, &image.payload())]);
+    assert!(!site.get("/v2/org/acme/tags/list").text().contains("latest"));
+    assert_eq!(site.get("/v2/org/acme/manifests/latest").status, 404);
     assert_eq!(services.requests(), 0);
 }

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::header::CACHE_CONTROL;
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::UpstreamLocation;
+use straightway_mirrors::record::StoredRecord;
 use straightway_mirrors::record::image::{referrer_list, tag_list};
 
 use super::{MUTABLE_CACHE_CONTROL, NOT_FOUND_MESSAGE, OwnVisit, listed_versions, own_versions};
+use crate::keep::KeepablePath;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::MirrorResult;
 
@@ -26,12 +28,8 @@ impl OwnVisit<'_> {
         };
         match endpoint {
             "tags" => {
-                let mut tags = BTreeSet::new();
-                for record in listed_versions(records).await {
-                    if record.is_kept || records.version(&record.artifact.version).await.is_some() {
-                        tags.extend(record.tags.keys().cloned());
-                    }
-                }
+                let versions = without_evicted(records, listed_versions(records).await).await;
+                let tags = versions.iter().flat_map(|record| record.tags.keys()).cloned().collect();
                 let node_path = self.reader.client_request.original.path_and_query.path();
                 Ok(self.respond(tag_list(name, &tags, node_path, query)))
             }
@@ -54,7 +52,11 @@ impl OwnVisit<'_> {
         reference: &str,
         place: &UpstreamLocation,
     ) -> MirrorResult {
-        let versions = own_versions(records);
+        let mut versions = own_versions(records);
+        if versions.iter().any(|record| record.tags.contains_key(reference)) {
+            versions.retain(|record| record.tags.contains_key(reference));
+            versions = without_evicted(records, versions).await;
+        }
         let tag = versions.iter().find_map(|record| record.tags.get(reference));
         let name = format!("{endpoint}/{}", tag.map_or(reference, |tag| &tag.version));
         let path = versions.iter().find_map(|record| {
@@ -68,4 +70,28 @@ impl OwnVisit<'_> {
         }
         Ok(response)
     }
+}
+
+/// Leaves out the images that are not kept and have lost a layer.
+async fn without_evicted<'a>(
+    records: &RecordReader<'_>,
+    mut versions: Vec<&'a StoredRecord>,
+) -> Vec<&'a StoredRecord> {
+    let route = &records.reader.client_request.route;
+    let mut images = Vec::new();
+    let mut blobs = Vec::new();
+    for StoredRecord { artifact, .. } in versions.iter().filter(|record| !record.is_kept) {
+        for file in artifact.chosen_files() {
+            let path = KeepablePath::relative_to(route, &artifact.path_of(file));
+            blobs.extend(path.and_then(|path| path.blob_key(Some(&file.digest.to_string()))));
+            images.resize(blobs.len(), artifact.version.clone());
+        }
+    }
+    if !blobs.is_empty() {
+        let found = images.into_iter().zip(records.source.are_stored(&blobs).await);
+        let evicted: BTreeSet<_> =
+            found.filter(|(_, is_stored)| !is_stored).map(|(image, _)| image).collect();
+        versions.retain(|record| !evicted.contains(&record.artifact.version));
+    }
+    versions
 }
