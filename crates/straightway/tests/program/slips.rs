@@ -6,7 +6,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::behind_routes::run;
-use crate::origins::{Origin, Reply};
+use crate::origins::publisher::Publisher;
+use crate::origins::{Origin, Reply, site};
 use crate::process::Node;
 
 const QUESTION: &str = "[y/N]";
@@ -27,14 +28,15 @@ impl Site {
         let mirror = format!("huggingface={}", origin.url());
         let flags = ["--size", "64MiB", "--mirror", &mirror, "--offline"];
         let node = Node::start(&dir.path().join("cache"), &flags);
-        let model = dir.path().join("model");
-        std::fs::create_dir(&model).unwrap();
-        for file in ["a.txt", "b.txt", "c.txt", "d.txt"] {
-            std::fs::write(model.join(file), file).unwrap();
-        }
-        let model = model.to_str().unwrap();
+        let hub = Publisher::start();
+        hub.push_model(
+            "org/m",
+            &["a.txt", "b.txt", "c.txt", "d.txt"].map(|name| (name, name.as_bytes())),
+        );
+        let connected = site::Site::connected(&hub.routes());
+        connected.warm("huggingface:org/m", &[]);
         let imported =
-            run(&node, &["import", model, "--as", "huggingface:org/m", "--keep", "forever"]);
+            run(&node, &["import", &connected.export(&["huggingface:org/m"]), "--keep", "forever"]);
         assert!(imported.status.success(), "{imported:?}");
         let rows = json(&node, &["ls", "huggingface:"]);
         let version = rows[0]["versioned_name"].as_str().unwrap().to_owned();
@@ -155,7 +157,7 @@ fn a_script_that_has_a_terminal_is_not_asked() {
 fn a_script_is_not_asked_and_gets_the_names_of_kept_artifacts() {
     let site = Site::start();
     let purged = run(&site.node, &["purge", &site.path("a.txt")]);
-    assert_eq!(String::from_utf8_lossy(&purged.stdout), "1 object purged\n");
+    assert_eq!(String::from_utf8_lossy(&purged.stdout), "2 objects purged\n");
     assert!(String::from_utf8_lossy(&purged.stderr).contains(&site.version), "{purged:?}");
     for (command, target) in
         [("rm", site.path("b.txt")), ("purge", site.path("c.txt")), ("purge", site.version.clone())]

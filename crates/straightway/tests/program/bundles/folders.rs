@@ -3,6 +3,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use straightway_cache::{Purge, RawDiskCache};
 use straightway_testing::Node;
 use straightway_testing::http::Answer;
 
@@ -72,6 +73,14 @@ fn the_service_hears_of_an_own_model_only_after_rm() {
     }
     done(run(&node, dir, &["purge", "--all"], b""));
     node.kill();
+    let node = start(dir, "cache", "32MiB", &flags);
+    assert_eq!(get(&node, WEIGHTS).text(), "own");
+    node.kill();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let cache = RawDiskCache::builder(dir.join("cache")).size(32 << 20).open().await.unwrap();
+        cache.purge(Purge::Prefix(hub.url())).await.unwrap();
+        cache.close().await.unwrap();
+    });
     let node = start(dir, "cache", "32MiB", &flags);
     let lost = get(&node, WEIGHTS);
     assert!(lost.status == 504 && lost.text().contains("import it again"), "{}", lost.text());

@@ -368,9 +368,10 @@ fn the_list_of_a_record_has_pages_and_ends_with_its_files() {
             assert_eq!(client.list(&format!("{model}/&max-keys=2&start-after={last}")), page);
             last = &page[1];
         }
-        site.run(&["purge", "--prefix", &format!("/huggingface/{model}/")]);
-        assert_eq!(client.list(&format!("{model}/")), ["ServiceUnavailable"]);
     }
+    site.run(&["purge", "--prefix", "/huggingface/org/"]);
+    assert_eq!(client.list("org/bundled/"), ["ServiceUnavailable"]);
+    assert_eq!(client.list("org/folder/").len(), paths.len(), "a purge spares an own model");
 }
 
 #[test]
