@@ -123,9 +123,7 @@ fn a_private_repository_is_asked_once_without_the_login() {
     let mirror = Mirror::with(&service, "ttl = '1h'\n");
     for release in 0..2 {
         mirror.text(&service.path(release), &[&login(ANN)]);
-        // The list is asked for after the question whether the repository is public.
-        let list = format!("/api/models/org/demo/tree/{release:040}?recursive=true&expand=false");
-        service.origin.wait_for(&list, |asked| !asked.is_empty());
+        mirror.wait_until_idle();
     }
     assert_eq!(
         service
