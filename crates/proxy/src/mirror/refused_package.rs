@@ -65,8 +65,7 @@ impl RefusedPackage<'_> {
         }
         located.external_url.is_none()
             && located.place.query.is_none()
-            && (status == Some(StatusCode::UNAUTHORIZED)
-                || was_served && status == Some(StatusCode::FORBIDDEN))
+            && status == Some(StatusCode::UNAUTHORIZED)
     }
 
     async fn revoke(&self, folder: &str) {

@@ -138,9 +138,11 @@ fn a_refused_file_takes_the_others_unless_only_its_version_may_be_blocked() {
     for layout in [NPM, PYPI] {
         for (status, is_served) in [(403, true), (401, false)] {
             let setup = Setup::start(layout);
-            assert_eq!(setup.served(), [true; 3]);
+            let blocked = fill(layout.file, "lib", "2.0.0");
+            assert_eq!((setup.status(BOB, &blocked), setup.served()), (200, [true; 3]));
+            setup.expire();
             setup.refuse(status, "2.0.0");
-            assert_eq!(setup.status(BOB, &fill(layout.file, "lib", "2.0.0")), status);
+            assert_eq!(setup.status(BOB, &blocked), status);
             assert_eq!(setup.served_in_outage(), [is_served, true, true], "{}", layout.kind);
         }
     }
