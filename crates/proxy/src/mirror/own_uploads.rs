@@ -11,7 +11,7 @@ use crate::reason::Reason;
 use crate::records::Ownership;
 use crate::request::ProxyRequest;
 
-const UNKNOWN_MESSAGE: &str = "the node cannot tell whether this is an own name, because it lacks a majority, or its ledger is behind or damaged; try again, or ask its operator to check its health";
+const UNKNOWN_MESSAGE: &str = "the node cannot tell whether this is an own name, because its ledger is behind or damaged; try again, or ask its operator to check its health";
 
 /// Request extension with the packages that the body of an upload names.
 #[derive(Debug, Clone)]
@@ -31,23 +31,17 @@ impl MirrorService {
         }
         let mut names = route.repositories_in(&request.method, &request.original.path_and_query);
         names.extend(extensions.get().into_iter().flat_map(|UploadedNames(names)| names.clone()));
-        let is_package = preset.has_index_pages() && !names.is_empty();
-        // A member that is cut off does not know what it has missed.
-        let is_current = match self.members() {
-            Some(members) if is_package => members.is_current().await,
-            _ => true,
-        };
         for name in names {
             // A service may ignore the case, or get the whole upload before it refuses one.
             match self.ownership(route, name.to_ascii_lowercase()).await {
-                Ownership::Service if is_current => {}
+                Ownership::Service => {}
                 Ownership::Own => {
                     let message = format!(
                         "{name} is an own name, which the service must not get; add it to own_names of the route to publish it here"
                     );
                     return Some(refuse(request, &message));
                 }
-                Ownership::Service | Ownership::Unknown => {
+                Ownership::Unknown => {
                     let mut refusal = preset.refusal("", UNKNOWN_MESSAGE);
                     *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
                     return Some(Ok(local_response(request, preset, refusal, Reason::OwnAnswer)));

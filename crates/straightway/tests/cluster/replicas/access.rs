@@ -77,24 +77,6 @@ fn a_login_that_is_refused_a_page_loses_the_files_of_its_package_on_all_members(
 }
 
 #[test]
-fn a_member_that_may_have_missed_an_own_name_passes_on_no_package() {
-    let services = Services::start();
-    let mut site = ClusterSite::start(&services.routes(), "64MiB", &[]);
-    site.nodes.kill(0);
-    site.nodes.kill(1);
-    site.nodes.kill(2);
-    site.nodes.restart(2);
-    let requests = services.requests();
-    let form = b"--x\r\nContent-Disposition: form-data; name=\"content\"; filename=\"a-1.zip\"\r\n\r\n\r\n--x--";
-    let headers = [("content-type", "multipart/form-data; boundary=x")];
-    for (method, path) in [("PUT", "/npm/a"), ("POST", "/pypi/")] {
-        let answer = site.nodes.client(2).request(method, path, &headers, Some(form)).unwrap();
-        assert!(answer.status == 503 && answer.text().contains("own name"), "{}", answer.text());
-    }
-    assert_eq!(services.requests(), requests);
-}
-
-#[test]
 fn allow_and_deny_close_kept_files_on_every_member_and_remove_none() {
     let services = Services::start();
     let mut site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);

@@ -191,5 +191,7 @@ fn an_own_name_is_not_uploaded_to_the_service_once_it_is_no_longer_reserved() {
     }
     assert!(site.service.asked("/python/legacy/").iter().all(|asked| asked.body == public));
     assert_eq!(put("PUT /npm/public", "public", "1.0.0"), 202);
-    assert_eq!(send(&site, "POST /plain/", "", &[], b"no form").status, 202);
+    for request in ["POST /plain/", "POST /pypi/other"] {
+        assert_eq!(send(&site, request, "", &[], b"no form").status, 202);
+    }
 }

@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use straightway_mirrors::UpstreamLocation;
 use straightway_mirrors::package::{PackageError, read_npm_upload, read_python_upload};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind};
-use straightway_proxy::{Proxy, Route, UploadedNames};
+use straightway_proxy::{Proxy, RecordSource as _, Route, UploadedNames};
 
 use self::rights::UploadRights;
 use self::spool::{Spool, SpoolWriter, SpooledRange};
@@ -81,14 +81,19 @@ pub(super) fn checks_writes(node: &NodeState, route: &Route, parts: &Parts) -> b
     route.has_own_names()
         || !parts.method.is_safe()
             && is_python_index(route)
-            && node.artifacts.may_have_own_names_at(route)
+            && is_multipart(parts)
+            && node.artifacts.may_have_own_names()
 }
 
 /// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.
 pub(super) fn is_search(route: &Route, parts: &Parts) -> bool {
     is_python_index(route)
         && route.looks_read_only(&parts.method, &parts.uri)
-        && !content_type(parts).to_ascii_lowercase().starts_with("multipart/")
+        && !is_multipart(parts)
+}
+
+fn is_multipart(parts: &Parts) -> bool {
+    content_type(parts).to_ascii_lowercase().starts_with("multipart/")
 }
 
 /// Appends the slash to a `POST` to the path of a Python index with own names, so that no other route gets the upload.
