@@ -43,8 +43,6 @@ pub struct ListingReader {
     package: String,
     excerpt: PageExcerpt,
     listing: PageListing,
-    /// Whether the page links to a file of another package.
-    has_other_files: bool,
     /// The first [`BEGINNING_BYTES`] of the page, because the excerpt leaves out the text of HTML.
     beginning: Vec<u8>,
 }
@@ -95,7 +93,6 @@ impl ListingReader {
             package: package.to_owned(),
             excerpt,
             listing: PageListing::default(),
-            has_other_files: false,
             beginning: Vec::new(),
         }
     }
@@ -104,11 +101,9 @@ impl ListingReader {
     pub fn push(&mut self, bytes: &[u8]) {
         self.beginning.extend(bytes.iter().take(BEGINNING_BYTES - self.beginning.len()));
         self.excerpt.push(bytes, |entry| {
-            if !self.listing.names_package
-                && let Some(package) = package_of(self.kind, &entry)
-            {
-                self.listing.names_package = package == self.package;
-                self.has_other_files |= package != self.package;
+            if !self.listing.names_package {
+                self.listing.names_package =
+                    package_of(self.kind, &entry).is_some_and(|package| package == self.package);
             }
             self.listing.add(self.kind, &entry);
             false
@@ -117,7 +112,7 @@ impl ListingReader {
 
     /// Ends the page.
     pub fn finish(self) -> PageListing {
-        let Self { kind, package, excerpt, mut listing, has_other_files, beginning } = self;
+        let Self { kind, package, excerpt, mut listing, beginning } = self;
         let Some(text) = excerpt.finish() else { return PageListing::default() };
         let rest: Value = serde_json::from_slice(&text).unwrap_or_default();
         if kind == RecordKind::Npm {
@@ -130,18 +125,25 @@ impl ListingReader {
             listing.restricted = names_in(&rest["policyRestrictions"]["versions"]);
             listing.dated = names_in(&rest["time"]);
             // The document of a single version has `dist`.
-            listing.names_package |= rest["name"] == package.as_str()
-                && (listing.is_package_page || rest["dist"].is_object());
+            listing.names_package |= ["versions", "time", "dist"]
+                .iter()
+                .any(|field| rest[field].is_object())
+                && rest["name"].as_str().is_some_and(|name| name.eq_ignore_ascii_case(&package));
         } else {
             let has_tag = String::from_utf8_lossy(&text).contains("pypi:repository-version");
             let is_named = |name: &str| normalize_name(name).is_some_and(|name| name == package);
-            let is_empty_page = if rest.is_object() {
+            listing.is_package_page = listing.names_package || has_tag || rest["files"].is_array();
+            listing.names_package |= if rest.is_object() {
                 rest["files"].is_array() && rest["name"].as_str().is_some_and(is_named)
             } else {
-                title_of(&beginning).map_or(has_tag, |name| is_named(&name))
+                let titles = titles_of(&beginning);
+                // An index puts the tag on its other pages too, but those have a title or links.
+                let has_links =
+                    beginning.windows(5).any(|word| word.eq_ignore_ascii_case(b"href="));
+                let is_bare = titles.is_empty() && !has_links;
+                has_tag && is_bare
+                    || titles.iter().filter_map(|title| project_in(title)).any(is_named)
             };
-            listing.is_package_page = listing.names_package || has_tag || rest["files"].is_array();
-            listing.names_package |= is_empty_page && !has_other_files;
         }
         listing
     }
@@ -161,11 +163,19 @@ fn package_of(kind: RecordKind, entry: &PageEntry<'_>) -> Option<String> {
     }
 }
 
-/// The project in the usual title of a Python index's page.
-fn title_of(html: &[u8]) -> Option<String> {
+/// The texts of the `title` and `h1` elements, in lower case.
+fn titles_of(html: &[u8]) -> Vec<String> {
     let html = String::from_utf8_lossy(html).to_ascii_lowercase();
-    let mut texts = html.split('<').filter_map(|element| Some(element.split_once('>')?.1.trim()));
-    texts.find_map(|text| Some(text.split_once("links for ")?.1.to_owned()))
+    let elements = html.split('<').filter_map(|element| element.split_once('>'));
+    elements
+        .filter(|(tag, _)| matches!(tag.split_whitespace().next(), Some("title" | "h1")))
+        .map(|(_, text)| text.to_owned())
+        .collect()
+}
+
+/// The project in the usual title of a Python index's page.
+fn project_in(title: &str) -> Option<&str> {
+    title.split_once("links for ")?.1.split_whitespace().next()
 }
 
 fn hash(name: &str) -> u64 {
@@ -183,6 +193,7 @@ mod tests {
         for (kind, page, expected) in [
             (Npm, r#"{"name": "a", "versions": {}}"#, true),
             (Npm, r#"{"name": "a", "dist": {}}"#, true),
+            (Npm, r#"{"name": "A", "time": {}}"#, true),
             (Npm, r#"{"versions": {"1": {"dist": {"tarball": "http://h/a/-/a-1.tgz"}}}}"#, true),
             (
                 Npm,
@@ -194,7 +205,11 @@ mod tests {
             (PyPi, r#"<a href="/b-1.zip">b</a><a href="/A-1.zip">a</a>"#, true),
             (PyPi, r#"{"name": "A", "files": []}"#, true),
             (PyPi, "<h1>Links for A</h1>", true),
+            (PyPi, "<title>root/dev: links for a - Index</title><a href='/b-1.zip'>", true),
             (PyPi, tag, true),
+            (PyPi, &format!("{tag}<title>Sign in</title>"), false),
+            (PyPi, &format!(r#"{tag}<a href="/simple/a/">a</a>"#), false),
+            (PyPi, "<p>Sign in to see the links for a</p>", false),
             (PyPi, &format!("{tag}<h1>Links for ab</h1>"), false),
             (PyPi, &format!(r#"{tag}<a href="/b-1.zip">b</a>"#), false),
             (PyPi, r#"{"name": "b", "files": []}"#, false),
