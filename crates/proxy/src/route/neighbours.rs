@@ -44,8 +44,14 @@ impl Route {
                 version.import_routes.contains(key_path)
             }
         };
-        !self.neighbours.stricter.iter().any(|other| self.shares_records_with(other))
-            || self.neighbours.open_paths.iter().any(is_place_of_import)
+        // A path may have led to the stricter mirror when the version was published, so a reservation counts first.
+        let name = &version.repository;
+        let mut stricter =
+            self.neighbours.stricter.iter().filter(|other| self.shares_records_with(other));
+        stricter.all(|other| {
+            (self.reserves(name) || !other.reserves(name))
+                && self.neighbours.open_paths.iter().any(is_place_of_import)
+        })
     }
 
     /// Whether both routes are one mirror to the ledger.

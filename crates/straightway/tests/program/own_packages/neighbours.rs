@@ -116,3 +116,20 @@ fn each_version_has_the_readers_of_its_own_route() {
         assert_eq!(files.map(|file| get(&file).status == 200), expected, "{host}");
     }
 }
+
+#[test]
+fn an_open_route_at_the_former_path_of_a_private_one_serves_none_of_its_names() {
+    let site = Site::start(TOKENS);
+    configure(&site, "", "");
+    import(&site, tarball("@acme/ui", "1.0.0", b""), &[]);
+    let open = format!("[[route]]\nmirror = 'npm'\norigin = '{}/node/'\n", site.service.url());
+    site.edit_settings(|settings| {
+        let moved = settings.replace("mirror = 'npm'", "mirror = 'npm'\npath = '/team/'");
+        moved.replace("'/npm/'", "'/team/'") + &open
+    });
+    for path in [TARBALL, "@acme%2fui"] {
+        assert_eq!(site.get(&format!("/npm/{path}")).status, 404);
+        let reader = [("authorization", "Bearer reader")];
+        assert_eq!(status(&site, "GET", &format!("/team/{path}"), &reader), 200);
+    }
+}
