@@ -2,7 +2,7 @@
 use straightway_artifacts::human_bytes;
 use straightway_artifacts::keep::{KeepRoom, Remainder};
 use straightway_mirrors::record::ArtifactShape;
-use straightway_proxy::Route;
+use straightway_proxy::{RecordSource as _, Route};
 
 use crate::state::NodeState;
 use crate::state::disk_space::{DiskSpace, SPOOL_RESERVE_BYTES};
@@ -39,7 +39,8 @@ pub(super) struct PublishingRoom {
 impl PublishingRoom {
     pub(super) fn of(node: &NodeState, keep_room: KeepRoom) -> Self {
         let mut room = Self::default();
-        if has_route(node, Route::has_own_names) {
+        // A model can be published without a reservation.
+        if has_route(node, Route::has_own_names) || node.artifacts.may_have_own_names() {
             room.keeps = judge_keeps(keep_room);
         }
         if takes_uploads(node) {
@@ -62,7 +63,7 @@ fn has_route(node: &NodeState, is_wanted: fn(&Route) -> bool) -> bool {
 }
 
 fn judge_keeps(KeepRoom { bytes, objects }: KeepRoom) -> Option<RoomWarning> {
-    let judge = |Remainder { free, limit }, min: u64| fullness(free, min.min(limit), limit / 10);
+    let judge = |Remainder { free, limit }, min: u64| fullness(free, min.min(limit), limit / 5);
     let by_bytes = judge(bytes, MIN_BYTES);
     let by_objects = judge(objects, MIN_OBJECTS);
     let (rest, remedy) = if by_bytes >= by_objects {
@@ -112,7 +113,7 @@ mod tests {
     #[test]
     fn the_tighter_limit_on_keeps_decides() {
         for ((free_bytes, limit_bytes), free_objects, expected) in [
-            ((11 * MIB, 100 * MIB), 100, None),
+            ((21 * MIB, 100 * MIB), 200, None),
             ((0, 0), 1000, None),
             ((9 * MIB, 100 * MIB), 99, Some((NearlyFull, "--size"))),
             ((40_000, 100 * MIB), 99, Some((Full, "--size"))),

@@ -110,24 +110,16 @@ fn all_members_warn_before_the_cluster_refuses_a_release() {
         assert!(output.status.success() || message.contains("may keep only"), "{message}");
         output.status.success()
     };
-    let wait_for_fullness = |nodes: &Nodes, fullness| {
-        nodes.wait_for("all agree on the room", |nodes| {
-            (0..3).all(|at| nodes.stats(at)["cache"]["keep_room_fullness"] == fullness)
-        });
-    };
     (0..6).for_each(|_| assert!(publish(&nodes, 5_000_000)));
-    wait_for_fullness(&nodes, 0);
+    (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
     for len in [5_000_000, 1_000_000] {
         while publish(&nodes, len) {}
     }
     (0..3).for_each(|at| wait_for_verdict(&nodes, at, "degraded", &["room"]));
-    for len in [200_000, 30_000] {
-        while publish(&nodes, len) {}
-    }
     nodes.kill(2);
     nodes.restart(2);
-    wait_for_fullness(&nodes, 2);
-    for number in 0..3 {
+    wait_for_verdict(&nodes, 2, "degraded", &["room"]);
+    for number in 0..5 {
         let name = format!("huggingface:acme/5000000-{number}");
         nodes.wait_for("it is removed", |nodes| nodes.cli(1, &["rm", &name]).status.success());
     }

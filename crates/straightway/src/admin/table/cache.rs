@@ -64,7 +64,7 @@ pub(in crate::admin) const KEEP_STATS: &[Stat<KeepStats>] = stats! {
     Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |keeps| keeps.keep_space.protected_bytes;
     Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |keeps| keeps.keep_space.limit_bytes;
     Gauge keep_room_bytes "bytes" "Room for further keeps. In a cluster, that of all voters for one replica of each file." |keeps| keeps.free_bytes;
-    Gauge keep_room_fullness "" "On a node with own names, 1: the room for keeps is nearly full, 2: it is full, and publishing fails. Otherwise 0." |keeps| keeps.publishing.keeps.as_ref().map_or(0, |warning| warning.fullness as u64);
+    Gauge keep_room_fullness "" "On a node with own names or versions, 1: the room for keeps is nearly full, 2: it is full, and publishing fails. Otherwise 0." |keeps| keeps.publishing.keeps.as_ref().map_or(0, |warning| warning.fullness as u64);
     Gauge spool_fullness "" "On a node that takes uploads of packages, 1: the disk of the data directory is nearly full, 2: it is full, and uploads fail. Otherwise 0." |keeps| keeps.publishing.spool.as_ref().map_or(0, |warning| warning.fullness as u64);
     Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads, and one for each other keep that clients do not get. In a cluster, those of all members. Health names their keeps." |keeps| keeps.losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
     Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |keeps| keeps.losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);

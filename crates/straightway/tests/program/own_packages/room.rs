@@ -78,10 +78,11 @@ fn health_warns_before_the_room_for_keeps_refuses_an_upload() {
     assert_stays_in_service(&site, "prune");
 
     reload(&site, "own_names", "#own_names");
-    assert_eq!(verdict(&site), well);
-    reload(&site, "#own_names", "own_names");
     assert_eq!(verdict(&site), full);
-    site.run(&["rm", "pypi:acme-tools@0", "pypi:acme-tools@1", "pypi:acme-tools@2"]).unwrap();
+    reload(&site, "#own_names", "own_names");
+    for version in 0..6 {
+        site.run(&["rm", &format!("pypi:acme-tools@{version}")]).unwrap();
+    }
     wait_for_verdict(&site, &well);
     assert_eq!(upload(&site, 0, MIB), 200);
 }
