@@ -18,6 +18,7 @@ use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::origin::verdict::is_withdrawal;
 use crate::request::ProxyRequest;
+use crate::upstream::quota::counted_status;
 use crate::upstream::{OriginError, RequestBody, StatusClass};
 
 /// Maximum length of a request body that is buffered for a retry. Longer bodies are forwarded without a fallback.
@@ -77,7 +78,8 @@ impl MirrorService {
             result = self.query(request, request_body) => result,
             Some(stored_response) = delayed_fallback => return Ok(stored_response),
         };
-        let only_kept = match result.as_ref().map(|response| response.head.status()) {
+        let status = result.as_ref().map(|response| response.head.status());
+        let only_kept = match status.map(|status| counted_status(request.preset(), status)) {
             Ok(status) if is_withdrawal(request, status) && self.store.has_keeps() => true,
             Ok(status) if !is_outage(status) => return result,
             _ => false,

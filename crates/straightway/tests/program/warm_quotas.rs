@@ -147,6 +147,15 @@ fn a_hubs_402_is_a_used_up_quota_of_one_login() {
     };
     assert_eq!(get("10", &[]).text(), "10");
     assert_eq!(problems(&setup), ["quota"]);
+    for (method, path, body) in [
+        ("GET", "a/m/raw/main/10", None),
+        ("GET", "api/models/a/m/auth-check", None),
+        ("POST", "api/models/a/m/paths-info/main", Some(&b"paths=10"[..])),
+    ] {
+        let answer =
+            setup.node.client().request(method, &format!("/huggingface/{path}"), &[], body);
+        assert_eq!(answer.unwrap().status, 200, "{path}");
+    }
     let refusal = setup.node.client().get("/huggingface/a/other/resolve/main/10").unwrap();
     assert_eq!((refusal.status, refusal.header("x-error-code")), (402, Some("EgressLimitReached")));
     assert_eq!(refusal.header("straightway-ratelimit-allowance"), None);

@@ -18,6 +18,7 @@ use super::{
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::fields::is_outage;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
@@ -28,6 +29,7 @@ use crate::ranges::content_range;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::MirrorRouting;
+use crate::upstream::quota::counted_status;
 
 /// The user name in a `whoami` response when the service is unavailable to check the token. The response grants no access.
 const UNVERIFIED_USER_NAME: &str = "(unverified)";
@@ -100,6 +102,10 @@ impl BypassHandler<'_> {
         substitute: BoxFuture<'_, Option<ProxyResponse>>,
         is_useless: fn(&ProxyResponse) -> bool,
     ) -> MirrorResult {
+        let is_useless = |response: &ProxyResponse| {
+            is_useless(response)
+                || is_outage(counted_status(Some(self.preset), response.head.status()))
+        };
         let mut forward_future = pin!(self.forward());
         match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, forward_future.as_mut()).await {
             Ok(Ok(response)) if !is_useless(&response) => Ok(response),
