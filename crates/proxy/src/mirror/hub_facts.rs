@@ -24,6 +24,8 @@ pub(super) struct HubFacts {
     pub(super) proofs: BoundedTable<Arc<OnceCell<Proof>>, MAX_FACTS>,
     /// When the hub has last refused a login.
     pub(super) refusals: BoundedTable<u64, MAX_FACTS>,
+    /// The commits whose list has not arrived in time.
+    pub(super) slow_lists: BoundedTable<(), MAX_FACTS>,
     /// The time of the last purge since `started_ms`.
     pub(super) purged_ms: AtomicU64,
     pub(super) started_ms: u64,

@@ -407,3 +407,22 @@ fn the_cache_of_a_client_has_weights_with_only_a_xet_hash() {
     hub.decides("/org/m/stored", |_| Reply::ok("another"));
     repository.assert_served(&node, "main");
 }
+
+#[test]
+fn weights_behind_many_small_files_open_no_blob_of_another_repository() {
+    let dir = folder();
+    let other = Repository::with_sha256("org/other", 40, b"secret");
+    let repository = Repository::with_xet_hash("org/m", b"public", &other.headers);
+    let hub = hub(&[&repository, &other]);
+    let list = format!("/api/models/org/m/tree/{}?recursive=true&expand=false", repository.commit);
+    let page_at =
+        |number| if number == 0 { list.clone() } else { format!("{list}&cursor={number}") };
+    for number in 0..12 {
+        let files = json!([{ "type": "file", "path": format!("{number}"), "oid": "a".repeat(40) }]);
+        let next = format!("link: <{}{}>; rel=\"next\"", hub.url(), page_at(number + 1));
+        hub.decides(&page_at(number), move |_| Reply::ok(files.to_string()).with(next.clone()));
+    }
+    let node = mirror(dir.path(), &hub);
+    other.assert_served(&node, "main");
+    repository.assert_served(&node, "main");
+}

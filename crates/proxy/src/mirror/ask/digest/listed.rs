@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::MirrorFetch;
 use crate::mirror::hub_documents::OnMissingPage;
+use crate::mirror::permit::HubAccess;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::file_len;
 use crate::mirror::tables::{ListEnd, ListTable};
@@ -21,6 +22,8 @@ use crate::upstream::FollowedResponse;
 
 /// How long a file waits for the list. It is less than the silence that counts as an outage.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the other files of a commit do not wait for a list that was too slow.
+const SLOW_LIST_PAUSE: Duration = Duration::from_mins(1);
 
 impl MirrorFetch<'_> {
     /// Returns the file's entry in its commit's list, if the digest there overrides the `stated` one.
@@ -43,8 +46,17 @@ impl MirrorFetch<'_> {
         if !is_linked_file(headers) && !is_in_storage && !may_be_git_id {
             return None;
         }
-        let search = Box::pin(self.find_in_list(hub_request, commit));
-        let file = timeout(LIST_TIMEOUT, search).await.ok()??;
+        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
+        let key = || (HubAccess { reader, request: hub_request }.fact_key(), commit);
+        let slow_lists = &self.mirrors.hub_facts.slow_lists;
+        let may_fetch = !matches!(self.mirror_request.step, MirrorStep::Body(_))
+            && slow_lists.get(key()).is_none_or(|((), age)| age >= SLOW_LIST_PAUSE);
+        let search = Box::pin(find_in_list(reader, hub_request, commit, may_fetch));
+        let Ok(file) = timeout(LIST_TIMEOUT, search).await else {
+            slow_lists.insert(key(), ());
+            return None;
+        };
+        let file = file?;
         list_overrides(file.digest.as_ref()?, stated).then_some(file)
     }
 
@@ -63,34 +75,42 @@ impl MirrorFetch<'_> {
             .is_none_or(|range| range.as_bytes().starts_with(b"bytes 0-"));
         is_start && self.overriding_entry(followed, name.digest.as_ref()).await.is_some()
     }
+}
 
-    /// Finds the requested file in a list that does not hide its digest. A body's request reads only stored lists.
-    async fn find_in_list(&self, hub_request: &HubRequest, commit: &str) -> Option<ListedFile> {
-        let HubRequest { repository, question: HubQuery::File(path), .. } = hub_request else {
-            return None;
-        };
-        let path = percent_decode_str(path).decode_utf8_lossy();
-        let find = |list: &ListTable| {
-            list.files.file(&path).map(|row| row.file.clone()).filter(|file| file.digest.is_some())
-        };
-        let client = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
-        for reader in client.with_anonymous_fallback() {
-            let Some(list) = reader.list_table(repository, commit).await else { continue };
-            let file = find(&list);
-            // A repository states the SHA-256 of all its large files or of none, so the rest of a long list is not needed.
-            if file.is_some() || list.files.has_digest_by(Algorithm::Sha256) {
-                return file;
-            }
-        }
-        if matches!(self.mirror_request.step, MirrorStep::Body(_)) {
-            return None;
-        }
-        let list = client.read_list(repository, commit, OnMissingPage::Fetch).await;
-        match find(&list) {
-            None if list.end == ListEnd::TooLong && list.files.has_digest_by(Algorithm::Xet) => {
-                find(&client.read_list(repository, commit, OnMissingPage::FetchMore).await)
-            }
-            file => file,
+/// Finds the requested file in a list that does not hide its digest.
+async fn find_in_list(
+    client: MirrorReader<'_>,
+    hub_request: &HubRequest,
+    commit: &str,
+    may_fetch: bool,
+) -> Option<ListedFile> {
+    let HubRequest { repository, question: HubQuery::File(path), .. } = hub_request else {
+        return None;
+    };
+    let path = percent_decode_str(path).decode_utf8_lossy();
+    let find = |list: &ListTable| {
+        list.files.file(&path).map(|row| row.file.clone()).filter(|file| file.digest.is_some())
+    };
+    for reader in client.with_anonymous_fallback() {
+        let Some(list) = reader.list_table(repository, commit).await else { continue };
+        let file = find(&list);
+        if file.is_some() || states_sha256(&list) {
+            return file;
         }
     }
+    if !may_fetch {
+        return None;
+    }
+    let list = client.read_list(repository, commit, OnMissingPage::Fetch).await;
+    match find(&list) {
+        None if list.end == ListEnd::TooLong && !states_sha256(&list) => {
+            find(&client.read_list(repository, commit, OnMissingPage::FetchMore).await)
+        }
+        file => file,
+    }
+}
+
+/// A repository states the SHA-256 of all its large files or of none, so the beginning of a long list can settle it.
+fn states_sha256(list: &ListTable) -> bool {
+    list.files.has_digest_by(Algorithm::Sha256) && !list.files.has_digest_by(Algorithm::Xet)
 }
