@@ -168,9 +168,10 @@ impl AuditWriter<'_> {
     }
 
     /// Takes the opening brace off `rest`.
-    fn open(&mut self, rest: &mut &[u8], object: OpenObject) {
+    fn open(&mut self, rest: &mut &[u8], mut object: OpenObject) {
         self.output.extend(rest.split_off_first());
-        self.open_objects.push(OpenObject { details_start: self.details.len(), ..object });
+        object.details_start = self.details.len();
+        self.open_objects.push(object);
     }
 
     fn close(&mut self) -> Option<()> {

@@ -28,6 +28,7 @@ struct Package {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Restrictions {
+    #[expect(clippy::zero_sized_map_values, reason = "the document has an object, not a list")]
     versions: HashMap<String, serde::de::IgnoredAny>,
     /// One line for each reason.
     message: String,

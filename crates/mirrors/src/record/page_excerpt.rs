@@ -88,7 +88,7 @@ impl PageExcerpt {
                 match json_entry(*kind, piece).map(&mut is_chosen) {
                     Some(false) => return,
                     Some(true) => {
-                        *entry_tree_bytes = piece_tree_bytes(piece).max(*entry_tree_bytes)
+                        *entry_tree_bytes = piece_tree_bytes(piece).max(*entry_tree_bytes);
                     }
                     None => *fields_tree_bytes += piece_tree_bytes(piece),
                 }

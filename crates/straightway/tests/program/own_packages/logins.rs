@@ -64,6 +64,6 @@ fn another_login_goes_on_unchanged_if_the_client_may_write() {
     site.edit_settings(|settings| settings.replace("/secret/", "/"));
     assert_eq!(send(&site, "PUT", LOGIN, &[], &plain).status, 401);
     let asked = site.service.asked(&LOGIN.replace("/npm/", "/node/"));
-    let bodies: Vec<_> = asked.iter().map(|asked| asked.body.to_vec()).collect();
+    let bodies: Vec<_> = asked.iter().map(|asked| asked.body.clone()).collect();
     assert_eq!(bodies, [plain.clone(), gzip(&plain)]);
 }
