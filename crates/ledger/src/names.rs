@@ -69,6 +69,13 @@ pub enum HoldOwner {
     Unknown,
 }
 
+impl HoldOwner {
+    /// Whether this is the owner of an import's hold, or one that earlier releases have put in its place.
+    pub(crate) fn is_import(&self) -> bool {
+        matches!(self, Self::Bundle(_) | Self::Exact | Self::Unknown)
+    }
+}
+
 /// A branch or tag of a repository.
 pub(crate) type TagId = (RepositoryId, Text);
 

@@ -42,6 +42,11 @@ fn harmless_hold(item: &Item, mut hold: NewHold, time_ms: u64) -> Option<NewHold
         hold.owner = HoldOwner::Name(hold.name.clone());
     }
     let end = HoldEnd::after(time_ms, hold.length_ms);
-    let shortens = item.holds().any(|old| old.owner == hold.owner && old.end > end);
-    if shortens && item.is_published_by(&hold.owner) { None } else { Some(hold) }
+    // The first hold of an import also takes the place of the one that has stood in for it.
+    let replaces =
+        |owner: &HoldOwner| *owner == hold.owner || hold.owner.is_import() && !owner.is_import();
+    let shortens = item
+        .holds()
+        .any(|old| old.end > end && replaces(&old.owner) && item.is_published_by(&old.owner));
+    if shortens { None } else { Some(hold) }
 }

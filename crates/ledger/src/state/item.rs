@@ -162,17 +162,14 @@ impl Item {
 
     /// Whether this is an own version, and the hold of `owner` is its publisher's, which only its own end or a removal may end.
     ///
-    /// That is the hold of each import, and those that earlier releases have put in its place. Without one, the longest hold that is not a
+    /// That is the hold of each import. Without one, the longest hold that is not a
     /// lock's stands in, because a model may have been kept only after its import.
     pub fn is_published_by(&self, owner: &HoldOwner) -> bool {
-        let is_import = |owner: &HoldOwner| {
-            matches!(owner, HoldOwner::Bundle(_) | HoldOwner::Exact | HoldOwner::Unknown)
-        };
         if !self.is_own() {
             return false;
         }
-        if self.holds().any(|hold| is_import(&hold.owner)) {
-            return is_import(owner);
+        if self.holds().any(|hold| hold.owner.is_import()) {
+            return owner.is_import();
         }
         let holds = self.holds().filter(|hold| !matches!(hold.owner, HoldOwner::Lock(_)));
         holds.max_by_key(|hold| hold.end).is_some_and(|longest| longest.owner == *owner)

@@ -58,6 +58,8 @@ fn a_model_that_is_kept_after_its_import_stays_kept() {
     let site = Site::with(1, [item("m@1", &["a"]).own()]);
     assert_eq!(end_after(site.clone(), &[release_all()]), None);
     let commands = [keep(HoldOwner::Exact, None), keep(HoldOwner::Exact, Some(1)), release_all()];
+    assert_eq!(end_after(site.clone(), &commands), Some(NEVER));
+    let commands = [keep(HoldOwner::Exact, None), keep(bundle(), Some(1)), release_all()];
     assert_eq!(end_after(site, &commands), Some(NEVER));
 }
 
