@@ -3,15 +3,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use straightway_ledger::{Action, Command, Discard, Item, LeaseId, Ledger, Removal, Text};
+use straightway_ledger::{
+    Action, Command, Discard, Item, LeaseId, Ledger, Removal, RepositoryId, Text,
+};
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
+use straightway_proxy::Route;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use tokio::time::{Instant, sleep};
 
 use crate::bundle::{RecordWithMirror, image_name, repository_of};
 use crate::error::KeepError;
-use crate::ledger::{Requester, SiteLedger};
+use crate::ledger::{Requester, SiteLedger, has_own_names_of};
+use crate::service::Artifacts;
 
 /// How long an import waits for an earlier one that publishes a file of the same name.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,6 +34,29 @@ pub enum ImportRights<'a> {
 impl std::fmt::Debug for ImportRights<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(if matches!(self, Self::All) { "All" } else { "OwnNames" })
+    }
+}
+
+impl Artifacts {
+    /// Whether the ledger has any own version. Does not wait.
+    pub fn has_own_versions(&self) -> bool {
+        self.ledger.read().has_own_names()
+    }
+
+    /// Whether any name may have an own version at the mirror `route`. Does not wait.
+    pub fn may_have_own_names_at(&self, route: &Route) -> bool {
+        if self.ledger.may_lack_own_names() {
+            return true;
+        }
+        let routes = self.keeps.routes();
+        let ledger = self.ledger.read();
+        let names = ledger.own_names();
+        ledger.mirrors().any(|mirror| {
+            let is_own = |name: &str| ledger.is_own_name(&RepositoryId::new(mirror.clone(), name));
+            mirror.preset() == route.preset()
+                && has_own_names_of(&ledger, mirror, route, &routes)
+                && names.iter().any(|name| is_own(name))
+        })
     }
 }
 

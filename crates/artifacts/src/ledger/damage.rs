@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use straightway_cache::{CacheError, FsckProgress, FsckReport, Keep, fsck_with_keeps};
 
-use super::found::{LoadedKeeps, is_salvaged};
+use super::found::{LoadedKeeps, has_lost_own_names, is_salvaged};
 use super::service::{SiteLedger, run_detached};
 use crate::error::KeepError;
 
@@ -45,6 +45,11 @@ fn describe_damage(records: Vec<Option<Keep>>) -> Option<String> {
 }
 
 impl SiteLedger {
+    /// Whether the site may have own versions that this copy of the ledger lacks.
+    pub(crate) fn may_lack_own_names(&self) -> bool {
+        self.is_behind() || self.expected.may_miss_any() || has_lost_own_names(&self.read())
+    }
+
     /// Reads this node's copies back, and writes damaged ones again. Returns the number of their records. Cancel-safe.
     pub(crate) async fn mend(self: &Arc<Self>) -> Result<usize, KeepError> {
         let ledger = self.clone();

@@ -2,7 +2,7 @@
 use straightway_artifacts::human_bytes;
 use straightway_artifacts::keep::{KeepRoom, Remainder};
 use straightway_mirrors::record::ArtifactShape;
-use straightway_proxy::{RecordSource as _, Route};
+use straightway_proxy::Route;
 
 use crate::state::NodeState;
 use crate::state::disk_space::{DiskSpace, SPOOL_RESERVE_BYTES};
@@ -40,7 +40,7 @@ impl PublishingRoom {
     pub(super) fn of(node: &NodeState, keep_room: KeepRoom) -> Self {
         let mut room = Self::default();
         // A model can be published without a reservation.
-        if has_route(node, Route::has_own_names) || node.artifacts.may_have_own_names() {
+        if has_route(node, Route::has_own_names) || node.artifacts.has_own_versions() {
             room.keeps = judge_keeps(keep_room);
         }
         if takes_uploads(node) {

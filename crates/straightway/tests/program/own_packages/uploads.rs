@@ -195,3 +195,12 @@ fn an_own_name_is_not_uploaded_to_the_service_once_it_is_no_longer_reserved() {
         assert_eq!(send(&site, request, "", &[], b"no form").status, 202);
     }
 }
+
+#[test]
+fn an_index_without_own_versions_passes_on_any_form() {
+    let site = Site::start(TOKENS);
+    let document = document("@acme/ui", "1.0.0", "latest", b"");
+    assert_eq!(send(&site, "PUT /npm/@acme%2fui", "writer", &[], &document).status, 200);
+    site.edit_settings(|settings| settings.replace("own_names", "#"));
+    assert_eq!(post(&site, "/pypi/legacy/", "mine", b"no upload of a wheel").status, 202);
+}

@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use straightway_mirrors::UpstreamLocation;
 use straightway_mirrors::package::{PackageError, read_npm_upload, read_python_upload};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind};
-use straightway_proxy::{Proxy, RecordSource as _, Route, UploadedNames};
+use straightway_proxy::{Proxy, Route, UploadedNames};
 
 use self::rights::UploadRights;
 use self::spool::{Spool, SpoolWriter, SpooledRange};
@@ -82,7 +82,7 @@ pub(super) fn checks_writes(node: &NodeState, route: &Route, parts: &Parts) -> b
         || !parts.method.is_safe()
             && is_python_index(route)
             && is_multipart(parts)
-            && node.artifacts.may_have_own_names()
+            && node.artifacts.may_have_own_names_at(route)
 }
 
 /// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.
