@@ -22,7 +22,7 @@ use crate::upstream::FollowedResponse;
 
 /// How long a file waits for the list. It is less than the silence that counts as an outage.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the other files of a commit do not wait for a list that was too slow.
+/// How long the other files of a commit do not wait for a list of which nothing has arrived in time.
 const SLOW_LIST_PAUSE: Duration = Duration::from_mins(1);
 
 impl MirrorFetch<'_> {
@@ -53,7 +53,10 @@ impl MirrorFetch<'_> {
             && slow_lists.get(key()).is_none_or(|((), age)| age >= SLOW_LIST_PAUSE);
         let search = Box::pin(find_in_list(reader, hub_request, commit, may_fetch));
         let Ok(file) = timeout(LIST_TIMEOUT, search).await else {
-            slow_lists.insert(key(), ());
+            // The next search of a long list goes on behind the pages that have arrived.
+            if reader.list_table(&hub_request.repository, commit).await.is_none() {
+                slow_lists.insert(key(), ());
+            }
             return None;
         };
         let file = file?;
