@@ -87,7 +87,9 @@ impl From<ClusterError> for JoinFailure {
 }
 
 impl From<DialError> for JoinFailure {
-    fn from(DialError { is_silent, is_busy, reason, .. }: DialError) -> Self {
+    fn from(DialError { close_reason, is_silent, is_busy, reason }: DialError) -> Self {
+        // If this side has already finished the handshake that a busy member aborts, it sees an ordinary close.
+        let is_busy = is_busy || close_reason.is_some_and(|close| close.code == CloseCode::Done);
         // Retry if the member is overloaded, or is silent and so may still be starting. Any other refusal would only be repeated.
         let retry_timeout = match (is_busy, is_silent) {
             (true, _) => OVERLOADED_TIMEOUT,
