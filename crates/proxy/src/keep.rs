@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use http::header::{IF_MATCH, LINK};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use straightway_mirrors::{
-    Algorithm, Digest, FreshnessClass, HubQuery, HubRepository, HubRequest, StorageForm,
+    Digest, FreshnessClass, HubQuery, HubRepository, HubRequest, StorageForm,
 };
 use thiserror::Error;
 
@@ -103,10 +103,8 @@ impl KeepablePath {
     /// Returns the content-addressed key of the path's body, or `None` if the body is not stored by digest. `digest` is required unless the
     /// path contains one.
     pub fn blob_key(&self, digest: Option<&str>) -> Option<String> {
-        let located =
-            self.located.as_ref().filter(|located| located.resource.form == StorageForm::Blob)?;
-        let digest = located.resource.digest.clone().or_else(|| digest?.parse().ok())?;
-        (digest.algorithm() == Algorithm::Sha256).then(|| format!("{}#{digest}", located.root))
+        let located = self.located.as_ref()?;
+        located.blob_key(&located.resource.digest.clone().or_else(|| digest?.parse().ok())?)
     }
 
     /// Whether the path's response describes files, as an index or a list does.

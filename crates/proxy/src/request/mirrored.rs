@@ -3,9 +3,7 @@ use std::sync::Arc;
 
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, ETAG};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use straightway_mirrors::{
-    Algorithm, Digest, FreshnessClass, Hasher, IndexEntry, Resource, StorageForm,
-};
+use straightway_mirrors::{Digest, FreshnessClass, Hasher, IndexEntry, Resource, StorageForm};
 use tokio::sync::OnceCell;
 
 use crate::route::LocatedResource;
@@ -171,10 +169,9 @@ impl MirrorRequest {
         &self.located.target.key
     }
 
-    /// Returns the cache key `ROOT#DIGEST` that all paths of a blob share. `None` for other files, and for digests other than SHA-256.
+    /// The [key of the blob](LocatedResource::blob_key) with `digest`.
     pub(crate) fn blob_key(&self, digest: Option<&Digest>) -> Option<String> {
-        let digest = digest.filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
-        (self.form() == StorageForm::Blob).then(|| format!("{}#{digest}", self.located.root))
+        self.located.blob_key(digest?)
     }
 
     /// Whether the response is private to the client's credentials. False for anonymous requests and for bodies shared between users.

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
-use straightway_mirrors::{Origin, Preset, Resource, Sha256, UpstreamLocation, UpstreamService};
+use straightway_mirrors::{
+    Algorithm, Digest, Origin, Preset, Resource, Sha256, StorageForm, UpstreamLocation,
+    UpstreamService,
+};
 
 use super::allow::ServerTrust;
 use super::listing::FileListing;
@@ -56,6 +59,12 @@ pub(crate) struct ClientSpelling {
 }
 
 impl LocatedResource {
+    /// Returns the cache key `ROOT#DIGEST` that all paths of a blob share. `None` for other files, and for digests other than SHA-256.
+    pub(crate) fn blob_key(&self, digest: &Digest) -> Option<String> {
+        (self.resource.form == StorageForm::Blob && digest.algorithm() == Algorithm::Sha256)
+            .then(|| format!("{}#{digest}", self.root))
+    }
+
     /// The path to send to the origin: the client's original form if it was preserved, or else the normalized path.
     pub(crate) fn upstream_path(&self) -> &str {
         self.client_spelling

@@ -8,7 +8,6 @@ use straightway_mirrors::record::StoredRecord;
 use straightway_mirrors::record::image::{referrer_list, tag_list};
 
 use super::{MUTABLE_CACHE_CONTROL, NOT_FOUND_MESSAGE, OwnVisit, listed_versions, own_versions};
-use crate::keep::KeepablePath;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::MirrorResult;
 
@@ -77,13 +76,12 @@ async fn without_evicted<'a>(
     records: &RecordReader<'_>,
     mut versions: Vec<&'a StoredRecord>,
 ) -> Vec<&'a StoredRecord> {
-    let route = &records.reader.client_request.route;
     let mut images = Vec::new();
     let mut blobs = Vec::new();
     for StoredRecord { artifact, .. } in versions.iter().filter(|record| !record.is_kept) {
         for file in artifact.chosen_files() {
-            let path = KeepablePath::relative_to(route, &artifact.path_of(file));
-            blobs.extend(path.and_then(|path| path.blob_key(Some(&file.digest.to_string()))));
+            let path = records.locate(&artifact.path_of(file));
+            blobs.extend(path.and_then(|path| path.located.blob_key(&file.digest)));
             images.resize(blobs.len(), artifact.version.clone());
         }
     }
