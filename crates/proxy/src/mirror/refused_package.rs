@@ -57,7 +57,9 @@ impl RefusedPackage<'_> {
     /// link, and the login's entries may be the only way to its kept files.
     fn is_refused(&self, status: Option<StatusCode>, was_served: bool) -> bool {
         let located = &self.path.located;
-        if matches!(located.resource.form, StorageForm::Document(_)) {
+        let subject = self.preset.subject(&located.place);
+        let is_about_version = subject.is_some_and(|subject| subject.version.is_some());
+        if matches!(located.resource.form, StorageForm::Document(_)) && !is_about_version {
             return was_served
                 || self
                     .usual_page()

@@ -4,7 +4,7 @@ use straightway_mirrors::Sha256;
 use straightway_testing::http::Client;
 
 use crate::origins::pulls::Puller;
-use crate::origins::site::Site;
+use crate::origins::site::{Site, wait_until_idle};
 use crate::origins::{Origin, Reply};
 
 const BOB: &str = "Bearer bob";
@@ -88,6 +88,8 @@ impl Setup {
     }
 
     fn expire(&self) {
+        // A purge drops the responses that are still being stored.
+        wait_until_idle(&self.site.node);
         self.site.run(&["purge", "--all", "--soft", "--yes"]);
     }
 
@@ -146,6 +148,22 @@ fn a_refused_file_takes_the_others_unless_only_its_version_may_be_blocked() {
             assert_eq!(setup.served_in_outage(), [is_served, true, true], "{}", layout.kind);
         }
     }
+}
+
+#[test]
+fn the_document_of_a_blocked_version_takes_no_other_version() {
+    let setup = Setup::start(NPM);
+    let answer_to_logins = |status| {
+        setup.service.decides("/@a/lib/2.0.0", move |asked| {
+            Reply::status(if asked.field("authorization").is_some() { status } else { 401 })
+        });
+    };
+    answer_to_logins(200);
+    assert_eq!((setup.status(BOB, "@a/lib/2.0.0"), setup.served()), (200, [true; 3]));
+    setup.expire();
+    answer_to_logins(403);
+    assert_eq!(setup.status(BOB, "@a/lib/2.0.0"), 403);
+    assert_eq!(setup.served_in_outage(), [true; 3]);
 }
 
 #[test]
