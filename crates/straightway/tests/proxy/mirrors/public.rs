@@ -121,16 +121,15 @@ fn a_private_repository_is_asked_once_without_the_login() {
     let service = Service::private(Kind::HuggingFace, b"0");
     service.publish(b"1");
     let mirror = Mirror::with(&service, "ttl = '1h'\n");
-    for release in 0..2 {
+    // The first refusal may be that of the file or of its list. Only `auth-check` is asked for each commit.
+    let probes = [0, 1].map(|release| {
         mirror.text(&service.path(release), &[&login(ANN)]);
         mirror.wait_until_idle();
-    }
-    assert_eq!(
-        service
-            .origin
-            .count(|asked| asked.method == "HEAD" && asked.field("authorization").is_none()),
-        1
-    );
+        service.origin.count(|asked| {
+            asked.field("authorization").is_none() && !asked.target.ends_with("/auth-check")
+        })
+    });
+    assert!(probes[0] > 0 && probes[1] == probes[0], "{probes:?}");
 }
 
 #[test]
