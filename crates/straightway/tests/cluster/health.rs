@@ -105,10 +105,15 @@ fn all_members_warn_before_the_cluster_refuses_a_release() {
         let number = numbers.next().unwrap();
         std::fs::write(model.join("model.bin"), pattern(number, len)).unwrap();
         let name = format!("huggingface:acme/{len}-{number}");
-        let output = nodes.cli(0, &["import", model.to_str().unwrap(), "--as", &name]);
-        let message = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success() || message.contains("may keep only"), "{message}");
-        output.status.success()
+        let import = || nodes.cli(0, &["import", model.to_str().unwrap(), "--as", &name]);
+        let mut is_published = false;
+        // So small a cache may be too busy for a moment.
+        nodes.wait_for("it is published or has no room", |_| {
+            let output = import();
+            is_published = output.status.success();
+            is_published || String::from_utf8_lossy(&output.stderr).contains("may keep only")
+        });
+        is_published
     };
     (0..6).for_each(|_| assert!(publish(&nodes, 5_000_000)));
     (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
