@@ -200,12 +200,14 @@ fn read_file_list(
     let CachedTree { files } =
         serde_json::from_slice(&document).map_err(|error| SourceError::Read(path, error.into()))?;
     let to_recorded_file = |(name, entry): (String, TreeEntry)| {
+        if !is_safe_path(&name) {
+            return None;
+        }
         let digest = match (&entry.lfs_sha256, &entry.xet_hash) {
             (Some(hex), _) => Digest::from_hex(Algorithm::Sha256, hex),
             (None, Some(hex)) => Digest::from_hex(Algorithm::Xet, hex),
             (None, None) => Digest::from_git_id(&entry.blob_id),
-        };
-        let digest = digest.filter(|_| is_safe_path(&name))?;
+        }?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
         let xet_entry = entry.xet_hash.map(|hash| {
             [("xetHash".to_owned(), serde_json::Value::from(hash))].into_iter().collect()
