@@ -2,10 +2,11 @@
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering;
 
-use iroh::SecretKey;
+use iroh::endpoint::presets;
+use iroh::{Endpoint, RelayMode, SecretKey};
 use straightway_cluster::net::{
-    JoinRole, Joiner, NetLimits, Rate, Refusal, Ticket, TicketGrant, TicketMember, TicketSecret,
-    join,
+    CloseCode, JoinRole, Joiner, NetLimits, Rate, Refusal, Ticket, TicketGrant, TicketMember,
+    TicketSecret, join,
 };
 use straightway_cluster::{ClusterError, ClusterId, NodeKey, StorageId};
 use straightway_testing::{quiet_port, until};
@@ -171,4 +172,30 @@ async fn join_attempts_are_rate_limited_and_the_node_asks_again() {
         ended = ask(&ticket, &second) => panic!("it gave up: {ended:?}"),
         () = until("it has asked again", || refused() > 1) => {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_closes_after_the_handshake_without_a_reason_is_asked_again() {
+    let member = Endpoint::builder(presets::Minimal)
+        .alpns(vec![b"straightway/join/1".to_vec()])
+        .relay_mode(RelayMode::Disabled)
+        .clear_ip_transports()
+        .bind_addr(loopback())
+        .expect("an address")
+        .bind()
+        .await
+        .expect("bound");
+    let key = NodeKey(*member.secret_key().public().as_bytes());
+    let ticket = ticket_of(TicketMember { key, addresses: member.bound_sockets() });
+    tokio::spawn(async move {
+        for (code, reason) in [(CloseCode::Done, ""), (CloseCode::Protocol, "the second answer")] {
+            let connection = member.accept().await.expect("dialled").await.expect("a handshake");
+            // The request shows that the node has finished its part of the handshake.
+            let _request = connection.accept_bi().await.expect("a request");
+            connection.close(code.number().into(), reason.as_bytes());
+        }
+        member.close().await;
+    });
+    let error = ask(&ticket, &joiner()).await.expect_err("nobody lets it in").to_string();
+    assert!(error.contains("the second answer"), "{error}");
 }
