@@ -554,7 +554,8 @@ impl Proxy {
 
     /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.
     pub fn after_soft_purge(&self, purge: &Purge) {
-        self.mirrors.mark_purged(purge);
+        // The facts about hubs have ended at the purge's own time. Ending them now too would hit a request in this millisecond.
+        self.cache.in_flight.mark_purged(purge);
     }
 
     /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
