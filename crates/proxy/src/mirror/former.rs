@@ -16,7 +16,7 @@ use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId,
-    parse_header,
+    WITNESS_HEADER, parse_header,
 };
 use crate::upstream::OriginBody;
 
@@ -94,7 +94,7 @@ pub(super) async fn embed_headers(
 }
 
 /// Builds a file's response headers without following the hub's `redirect` to its storage server. If the redirect states the same digest
-/// and length as the cached response, the cached content headers are reused. Otherwise returns `None`.
+/// and length as the cached response, the cached content headers and witness are reused. Otherwise returns `None`.
 pub(super) async fn headers_matching_redirect(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -115,6 +115,7 @@ pub(super) async fn headers_matching_redirect(
         headers.remove(name);
     }
     headers.extend(select_headers(cached_headers, &CONTENT_HEADERS));
+    headers.extend(select_headers(cached_headers, &[WITNESS_HEADER.as_str()]));
     headers.insert(CONTENT_LENGTH, len.clone());
     Some(headers)
 }

@@ -86,6 +86,7 @@ impl<'a> MirrorReader<'a> {
         let mut pages = Vec::new();
         let mut memory_bytes = 0;
         let mut malformed_version = None;
+        let mut is_not_found = false;
         let mut next_path = Some(repository.list_path(commit));
         let end = loop {
             let Some(path) = next_path else { break ListEnd::Complete };
@@ -95,6 +96,7 @@ impl<'a> MirrorReader<'a> {
             let Some(page) = self.page(&path, on_missing).await else {
                 break ListEnd::Missing(path);
             };
+            is_not_found = pages.is_empty() && page.head.status() == StatusCode::NOT_FOUND;
             next_path = repository.next_page(commit, page.head.headers());
             let version = version_of(page.head.headers()).cloned();
             let page = read_to_vec(page, ListingScanner::MAX_PAGE_BYTES).await;
@@ -112,7 +114,13 @@ impl<'a> MirrorReader<'a> {
             pages.push(path);
             tokio::task::yield_now().await;
         };
-        ListTable { files: Arc::new(FileTable::new(rows)), pages, end, malformed_version }
+        ListTable {
+            files: Arc::new(FileTable::new(rows)),
+            pages,
+            end,
+            malformed_version,
+            is_not_found,
+        }
     }
 
     /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.

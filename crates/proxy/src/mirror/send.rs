@@ -36,6 +36,10 @@ impl RequestDestination {
     }
 }
 
+/// Response extension that marks a hub's redirect which has become a 200, because the client may already read the stored file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SkippedRedirect;
+
 /// Fetches one response from a mirror's service on behalf of the cache. Handles logins, redirects and servers that reject `HEAD`.
 pub(super) struct ServiceCall<'a> {
     mirrors: &'a Arc<MirrorService>,
@@ -304,6 +308,7 @@ impl<'a> ServiceCall<'a> {
         {
             *response.status_mut() = StatusCode::OK;
         }
+        let is_redirect = response.status().is_redirection();
         if self.revalidates_name && method == Method::HEAD {
             response = Box::pin(self.skip_redirect_if_cached(response)).await;
         }
@@ -317,6 +322,9 @@ impl<'a> ServiceCall<'a> {
                 &mut response,
             ))
             .await;
+        }
+        if is_redirect && response.status() == StatusCode::OK {
+            response.extensions_mut().insert(SkippedRedirect);
         }
         let login = RedirectCredentials::Login(&self.login);
         let mut followed =

@@ -45,6 +45,8 @@ pub(super) struct ListTable {
     pub(super) end: ListEnd,
     /// The `ETag` or date of the missing page, if that is stored but malformed. Reading it again would not help.
     pub(super) malformed_version: Option<HeaderValue>,
+    /// Whether the hub has answered the first page with 404, as one that serves only files does.
+    pub(super) is_not_found: bool,
 }
 
 /// Why no further page of a list was read. Only a complete list proves that a file is absent.

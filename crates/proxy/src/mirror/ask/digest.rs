@@ -9,6 +9,7 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use http_body::Body as _;
 use straightway_mirrors::{Digest, FreshnessClass, HubRequest, IndexEntry, StorageForm};
 
+use self::listed::ListVerdict;
 use super::MirrorFetch;
 use crate::mirror::fields;
 use crate::mirror::index::IndexReadError;
@@ -74,11 +75,12 @@ impl MirrorFetch<'_> {
             .first_server_headers()
             .find_map(|headers| self.preset.promised_digest(headers));
         let mut relayed_digest = fields::relayed_digest(self.preset, followed);
+        let mut is_unconfirmed = false;
         if self.hub_request.is_some() {
             let is_relayed = origin_digest.is_none()
                 && followed.first_server_headers().all(|hop| HubRequest::commit_of(hop).is_none());
             let stated = if is_relayed { &mut relayed_digest } else { &mut origin_digest };
-            Box::pin(self.apply_list(followed, stated, stored_headers)).await?;
+            is_unconfirmed = Box::pin(self.apply_list(followed, stated, stored_headers)).await?;
         }
         if located.resource.form == StorageForm::File && origin_digest.is_some() {
             self.mirrors.hints.insert(&located.root, UrlHint::StatesDigests);
@@ -102,6 +104,9 @@ impl MirrorFetch<'_> {
                 .await?;
             }
         }
+        if is_unconfirmed && matches!(step, MirrorStep::Name) {
+            self.restrict_name(followed, stored_headers);
+        }
         // The response may be the real file with a wrong `Content-Type`. Make the digest check mandatory, so that a web page is rejected
         // before it is stored.
         if let Some(digest) =
@@ -117,23 +122,25 @@ impl MirrorFetch<'_> {
         Ok(())
     }
 
-    /// Corrects the `stated` digest of a hub's file by its commit's list. Fails with 409 if a body's name entry is wrong.
+    /// Corrects the `stated` digest of a hub's file by its commit's list, and returns whether it stays unconfirmed. Fails with 409 if a
+    /// body's name entry is wrong.
     async fn apply_list(
         &self,
         followed: &FollowedResponse,
         stated: &mut Option<Digest>,
         stored_headers: &mut HeaderMap,
-    ) -> Result<(), IndexReadError> {
+    ) -> Result<bool, IndexReadError> {
         let step = &self.mirror_request.step;
         if let MirrorStep::Body(name) = step {
             if self.refutes_name(followed, name).await {
                 return Err(IndexReadError::Status(StatusCode::CONFLICT));
             }
-            return Ok(());
+            return Ok(false);
         }
         let mut len = stored_headers.get("x-linked-size").cloned();
-        if let Some(file) = self.overriding_entry(followed, stated.as_ref()).await {
-            *stated = file.digest;
+        let verdict = self.consult_list(followed, stated.as_ref()).await;
+        if let ListVerdict::Overridden(file) = &verdict {
+            stated.clone_from(&file.digest);
             len = Some(file.len.into());
         }
         // Only the hub's length tells such a file from an error page of its storage.
@@ -143,7 +150,7 @@ impl MirrorFetch<'_> {
         {
             stored_headers.insert(CONTENT_LENGTH, len);
         }
-        Ok(())
+        Ok(matches!(verdict, ListVerdict::Unconfirmed))
     }
 
     /// Adds the file's expected digest to `stored_headers`, before they are stored.

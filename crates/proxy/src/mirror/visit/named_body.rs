@@ -8,12 +8,14 @@ use straightway_mirrors::StorageForm;
 
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::logged::LoggedResult as _;
 use crate::mirror::early_bodies::{WHOLE_RANGE, early_key};
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::response::{as_client, grants_access, join_name_and_body};
 use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
-use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId};
+use crate::reason::served::ProxyCacheOutcome;
+use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::upstream::{OriginError, StatusClass};
 
@@ -46,7 +48,11 @@ impl MirrorHandler<'_> {
                 return Ok(name_entry);
             }
             let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
-                return self.fetch_unshared().await;
+                match Box::pin(self.confirm_name(name_entry)).await {
+                    Some(confirmed) => name_entry = confirmed,
+                    None => return self.fetch_unshared().await,
+                }
+                continue;
             };
             if !self.satisfies_if_match(&name) {
                 *name_entry.head.status_mut() = StatusCode::PRECONDITION_FAILED;
@@ -63,7 +69,11 @@ impl MirrorHandler<'_> {
             let body = self.read_entry(&request).await?;
             if !grants_access(&name_entry.head, &body.head) {
                 drop(body);
-                return self.fetch_unshared().await;
+                match Box::pin(self.confirm_name(name_entry)).await {
+                    Some(confirmed) => name_entry = confirmed,
+                    None => return self.fetch_unshared().await,
+                }
+                continue;
             }
             if !is_outdated(&body) {
                 return Ok(join_name_and_body(name_entry, body));
@@ -92,6 +102,21 @@ impl MirrorHandler<'_> {
         early_key(&self.mirror_request).filter(|key| {
             !self.mirrors.in_flight.contains(key) && !self.mirrors.store.may_contain(key)
         })
+    }
+
+    /// Renews a hub's name entry that was stored while its commit's list failed. `None` unless the new entry needs no witness.
+    async fn confirm_name(&self, name_entry: ProxyResponse) -> Option<ProxyResponse> {
+        let has_witness = |name: &ProxyResponse| name.head.headers().contains_key(WITNESS_HEADER);
+        if !self.client_request.preset()?.is_hub()
+            || !has_witness(&name_entry)
+            || name_entry.result.served != ProxyCacheOutcome::Hit
+        {
+            return None;
+        }
+        let renewed = self.read_entry(&self.request(MirrorStep::Name, Some("no-cache"))).await;
+        renewed
+            .ok_or_log("a name entry cannot be renewed")
+            .filter(|name| name.head.status() == StatusCode::OK && !has_witness(name))
     }
 
     /// Fetches the file as an ordinary response, with headers and body in one cache entry. A mirror normally stores the body separately, so

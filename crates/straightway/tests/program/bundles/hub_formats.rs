@@ -11,7 +11,7 @@ use straightway_testing::{Node, flip_on_disk, offset_of, random_bytes, wait_unti
 
 use super::sample::sha256;
 use super::{assert_refused, done, folder, git_sha1, run, start};
-use crate::origins::{Origin, Reply};
+use crate::origins::{Asked, Origin, Reply};
 use crate::support::pattern;
 
 const CONFIG: &[u8] = b"{}";
@@ -98,6 +98,13 @@ impl Repository {
             let part = node.client().request("GET", &path, &[("range", "bytes=1-1")], None);
             assert_eq!(part.unwrap().body, bytes[1..2], "{path}");
         }
+    }
+
+    /// The path of a page of the list, at the hub.
+    fn page_path(&self, number: usize) -> String {
+        let first =
+            format!("/api/models/{}/tree/{}?recursive=true&expand=false", self.name, self.commit);
+        if number == 0 { first } else { format!("{first}&cursor={number}") }
     }
 
     fn path(&self, revision: &str, name: &str) -> String {
@@ -414,9 +421,7 @@ fn weights_behind_many_small_files_open_no_blob_of_another_repository() {
     let other = Repository::with_sha256("org/other", 40, b"secret");
     let repository = Repository::with_xet_hash("org/m", b"public", &other.headers);
     let hub = hub(&[&repository, &other]);
-    let list = format!("/api/models/org/m/tree/{}?recursive=true&expand=false", repository.commit);
-    let page_at =
-        |number| if number == 0 { list.clone() } else { format!("{list}&cursor={number}") };
+    let page_at = |number| repository.page_path(number);
     for number in 0..12 {
         let files = json!([{ "type": "file", "path": format!("{number}"), "oid": "a".repeat(40) }]);
         let next = format!("link: <{}{}>; rel=\"next\"", hub.url(), page_at(number + 1));
@@ -424,5 +429,105 @@ fn weights_behind_many_small_files_open_no_blob_of_another_repository() {
     }
     let node = mirror(dir.path(), &hub);
     other.assert_served(&node, "main");
+    repository.assert_served(&node, "main");
+}
+
+/// The answer of a storage that gives each object an `ETag`.
+fn stored_object(repository: &Repository) -> impl Fn(&Asked) -> Reply + use<> {
+    let repository = repository.clone();
+    let etag = format!("etag: \"object-{}\"", git_sha1(&repository.weights));
+    move |asked| repository.answer(&asked.target, asked.field("range")).with(etag.clone())
+}
+
+#[test]
+fn a_tag_opens_no_blob_of_another_repository_while_the_list_fails() {
+    let secret = Repository::with_sha256("org/secret", 40, b"secret");
+    let repository = Repository::with_xet_hash("org/m", b"public", &secret.headers);
+    let path = repository.path(&repository.commit, "weights");
+    for (status, has_etags, is_secret_first) in
+        [(429, true, true), (403, true, false), (500, false, true), (503, false, false)]
+    {
+        let dir = folder();
+        let hub = hub(&[&repository, &secret]);
+        if has_etags {
+            hub.decides("/org/m/stored", stored_object(&repository));
+            hub.decides("/org/secret/stored", stored_object(&secret));
+        }
+        hub.decides(&repository.page_path(0), move |_| Reply::status(status));
+        let node = mirror(dir.path(), &hub);
+        if !is_secret_first {
+            assert_eq!(node.client().request("HEAD", &path, &[], None).unwrap().status, 200);
+        }
+        secret.assert_served(&node, "main");
+        assert!(is_refused(&node, &path), "{status}");
+        assert!(is_refused(&node, &repository.path("main", "weights")), "{status}");
+        // A revalidation does not ask the storage.
+        done(run(&node, dir.path(), &["purge", "--all", "--soft", "--yes"], b""));
+        assert!(is_refused(&node, &path), "{status}");
+    }
+}
+
+#[test]
+fn weights_that_were_asked_for_while_the_list_failed_are_kept_with_their_own_bytes() {
+    let dir = folder();
+    let dir = dir.path();
+    let secret = Repository::with_sha256("org/secret", 40, b"secret");
+    let repository = Repository::with_xet_hash("org/m", b"public", &secret.headers);
+    let hub = hub(&[&repository, &secret]);
+    hub.decides("/org/m/stored", stored_object(&repository));
+    hub.decides(&repository.page_path(0), |_| Reply::status(500));
+    let node = mirror(dir, &hub);
+    secret.assert_served(&node, "main");
+    assert!(is_refused(&node, &repository.path(&repository.commit, "weights")));
+    let list = repository.list().to_string();
+    hub.decides(&repository.page_path(0), move |_| Reply::ok(list.clone()));
+    done(run(&node, dir, &["warm", MODEL, "--keep", "forever"], b""));
+    done(run(&node, dir, &["verify", MODEL], b""));
+    let bundle = done(run(&node, dir, &["export", "--kept", "-o", "-"], b""));
+    let site = offline_site(dir, &hub);
+    done(run(&site, dir, &["import", "-"], &bundle));
+    repository.assert_served(&site, "main");
+}
+
+#[test]
+fn repositories_share_one_object_of_the_storage_while_their_lists_fail() {
+    let dir = folder();
+    let [first, fork] =
+        ["org/m", "org/fork"].map(|name| Repository::with_sha256(name, 40, b"same"));
+    let hub = hub(&[&first, &fork]);
+    for repository in [&first, &fork] {
+        hub.decides(&format!("/{}/stored", repository.name), stored_object(repository));
+        hub.decides(&repository.page_path(0), |_| Reply::status(500));
+    }
+    let node = mirror(dir.path(), &hub);
+    first.assert_served(&node, "main");
+    fork.assert_served(&node, "main");
+    assert_eq!(hub.count(|asked| asked.target.ends_with("/stored") && asked.method == "GET"), 1);
+
+    let list = first.list().to_string();
+    hub.decides(&first.page_path(0), move |_| Reply::ok(list.clone()));
+    done(run(&node, dir.path(), &["warm", MODEL, "--keep", "forever"], b""));
+    let bundle = done(run(&node, dir.path(), &["export", "--kept", "-o", "-"], b""));
+    let site = offline_site(dir.path(), &hub);
+    done(run(&site, dir.path(), &["import", "-"], &bundle));
+    first.assert_served(&site, "main");
+}
+
+#[test]
+fn the_search_of_a_long_list_goes_on_where_its_time_has_ended() {
+    let dir = folder();
+    let repository = Repository::with_xet_hash("org/m", b"weights", &[tag(&"e".repeat(64))]);
+    let hub = hub(&[&repository]);
+    let page_before = |number| {
+        let next = format!("link: <{}{}>; rel=\"next\"", hub.url(), repository.page_path(number));
+        Reply::ok("[]").with(next)
+    };
+    let (slow_page, hold) = page_before(2).held();
+    hub.answers(&repository.page_path(0), [page_before(1)]);
+    hub.answers(&repository.page_path(1), [slow_page, page_before(2)]);
+    let node = mirror(dir.path(), &hub);
+    let head = node.client().request("HEAD", &repository.path("main", "a/weights"), &[], None);
+    assert_eq!(head.unwrap().status, 200);
+    hold.release();
     repository.assert_served(&node, "main");
 }

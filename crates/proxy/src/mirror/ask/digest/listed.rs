@@ -4,38 +4,57 @@
 //! fail each download, or open the blob of another repository.
 use std::time::Duration;
 
-use http::header::CONTENT_RANGE;
+use http::header::{CONTENT_RANGE, ETAG};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::percent_decode_str;
+use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{
     Algorithm, Digest, HubQuery, HubRequest, ListedFile, is_linked_file, list_overrides,
 };
 use tokio::time::timeout;
 
 use super::MirrorFetch;
+use crate::mirror::fields;
 use crate::mirror::hub_documents::OnMissingPage;
 use crate::mirror::permit::HubAccess;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::file_len;
+use crate::mirror::send::SkippedRedirect;
 use crate::mirror::tables::{ListEnd, ListTable};
-use crate::request::mirrored::{MirrorStep, SharedBodyId};
+use crate::request::mirrored::{
+    DIGEST_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, parse_header, set_header,
+};
 use crate::upstream::FollowedResponse;
 
 /// How long a file waits for the list. It is less than the silence that counts as an outage.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the other files of a commit do not wait for a list of which nothing has arrived in time.
 const SLOW_LIST_PAUSE: Duration = Duration::from_mins(1);
+/// The witness that no blob has.
+const NO_WITNESS: HeaderValue = HeaderValue::from_static("unconfirmed");
+
+/// What a commit's list says about the digest in a file's headers.
+pub(super) enum ListVerdict {
+    /// The headers are right, or the hub has nothing else to say.
+    Holds,
+    /// The file has the digest of this entry instead.
+    Overridden(ListedFile),
+    /// The list cannot be read now.
+    Unconfirmed,
+}
 
 impl MirrorFetch<'_> {
-    /// Returns the file's entry in its commit's list, if the digest there overrides the `stated` one.
-    pub(super) async fn overriding_entry(
+    /// Compares the `stated` digest with the file's entry in its commit's list.
+    pub(super) async fn consult_list(
         &self,
         followed: &FollowedResponse,
         stated: Option<&Digest>,
-    ) -> Option<ListedFile> {
-        let hub_request = self.hub_request?;
+    ) -> ListVerdict {
         let mut hops = followed.first_server_headers().chain(followed.other_server_headers());
-        let (commit, headers) =
-            hops.find_map(|headers| Some((HubRequest::commit_of(headers)?, headers)))?;
+        let hub_hop = hops.find_map(|headers| Some((HubRequest::commit_of(headers)?, headers)));
+        let Some((hub_request, (commit, headers))) = self.hub_request.zip(hub_hop) else {
+            return ListVerdict::Holds;
+        };
         // Only large files are redirected to the hub's storage.
         let is_in_storage = followed.is_cross_server
             && HubRequest::commit_of(followed.response.headers()).is_none();
@@ -44,23 +63,52 @@ impl MirrorFetch<'_> {
             digest.algorithm() == Algorithm::Sha256 && digest.hex().len() == commit.len()
         });
         if !is_linked_file(headers) && !is_in_storage && !may_be_git_id {
-            return None;
+            return ListVerdict::Holds;
         }
         let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
         let key = || (HubAccess { reader, request: hub_request }.fact_key(), commit);
         let slow_lists = &self.mirrors.hub_facts.slow_lists;
         let may_fetch = !matches!(self.mirror_request.step, MirrorStep::Body(_))
             && slow_lists.get(key()).is_none_or(|((), age)| age >= SLOW_LIST_PAUSE);
-        let search = Box::pin(find_in_list(reader, hub_request, commit, may_fetch));
-        let Ok(file) = timeout(LIST_TIMEOUT, search).await else {
+        let search = Box::pin(search_list(reader, hub_request, commit, stated, may_fetch));
+        let Ok(verdict) = timeout(LIST_TIMEOUT, search).await else {
             // The next search of a long list goes on behind the pages that have arrived.
             if reader.list_table(&hub_request.repository, commit).await.is_none() {
                 slow_lists.insert(key(), ());
             }
-            return None;
+            return ListVerdict::Unconfirmed;
         };
-        let file = file?;
-        list_overrides(file.digest.as_ref()?, stated).then_some(file)
+        verdict
+    }
+
+    /// Lets a name entry with an unconfirmed SHA-256 open only a blob that has come from the same object of the hub's storage. If the
+    /// storage does not name its object, the file is stored under its own URL.
+    pub(super) fn restrict_name(&self, followed: &FollowedResponse, name: &mut HeaderMap) {
+        let Some(digest) = parse_header::<Digest>(name, &DIGEST_HEADER) else { return };
+        let headers = followed.response.headers();
+        let is_skipped = followed.response.extensions().get::<SkippedRedirect>().is_some();
+        if self.mirror_request.blob_key(Some(&digest)).is_none()
+            || is_skipped && !headers.contains_key(WITNESS_HEADER)
+        {
+            return;
+        }
+        let witness = if is_skipped {
+            headers.get(WITNESS_HEADER)
+        } else if HubRequest::commit_of(headers).is_none() {
+            headers.get(ETAG)
+        } else {
+            None
+        };
+        let witness = witness.cloned().unwrap_or(NO_WITNESS);
+        if witness == NO_WITNESS {
+            set_header(name, ETAG, format!("W/\"{}\"", digest.hex()));
+        }
+        name.insert(WITNESS_HEADER, witness);
+        // The next entry may find the list.
+        if ResponseDirectives::of(name, &[]).immutable {
+            let policy = self.request.policy();
+            fields::set_lifetime(name, policy, StatusCode::OK, policy.default_lifetime);
+        }
     }
 
     /// Whether the response for a body shows that its name entry has to be made again. That entry may be older than the stored list.
@@ -76,41 +124,55 @@ impl MirrorFetch<'_> {
         let is_start = headers
             .get(CONTENT_RANGE)
             .is_none_or(|range| range.as_bytes().starts_with(b"bytes 0-"));
-        is_start && self.overriding_entry(followed, name.digest.as_ref()).await.is_some()
+        is_start
+            && matches!(
+                self.consult_list(followed, name.digest.as_ref()).await,
+                ListVerdict::Overridden(_)
+            )
     }
 }
 
-/// Finds the requested file in a list that does not hide its digest.
-async fn find_in_list(
+/// Looks for the requested file in a list that does not hide its digest.
+async fn search_list(
     client: MirrorReader<'_>,
     hub_request: &HubRequest,
     commit: &str,
+    stated: Option<&Digest>,
     may_fetch: bool,
-) -> Option<ListedFile> {
+) -> ListVerdict {
     let HubRequest { repository, question: HubQuery::File(path), .. } = hub_request else {
-        return None;
+        return ListVerdict::Holds;
     };
     let path = percent_decode_str(path).decode_utf8_lossy();
-    let find = |list: &ListTable| {
-        list.files.file(&path).map(|row| row.file.clone()).filter(|file| file.digest.is_some())
-    };
     for reader in client.with_anonymous_fallback() {
-        let Some(list) = reader.list_table(repository, commit).await else { continue };
-        let file = find(&list);
-        if file.is_some() || states_sha256(&list) {
-            return file;
+        if let Some(list) = reader.list_table(repository, commit).await
+            && let Some(verdict) = verdict_of(&list, &path, stated)
+        {
+            return verdict;
         }
     }
     if !may_fetch {
-        return None;
+        return ListVerdict::Unconfirmed;
     }
-    let list = client.read_list(repository, commit, OnMissingPage::Fetch).await;
-    match find(&list) {
-        None if list.end == ListEnd::TooLong && !states_sha256(&list) => {
-            find(&client.read_list(repository, commit, OnMissingPage::FetchMore).await)
-        }
-        file => file,
+    let mut list = client.read_list(repository, commit, OnMissingPage::Fetch).await;
+    if list.end == ListEnd::TooLong && verdict_of(&list, &path, stated).is_none() {
+        list = client.read_list(repository, commit, OnMissingPage::FetchMore).await;
     }
+    verdict_of(&list, &path, stated).unwrap_or(ListVerdict::Unconfirmed)
+}
+
+/// Returns `None` if these pages do not settle the digest of the file at `path`.
+fn verdict_of(list: &ListTable, path: &str, stated: Option<&Digest>) -> Option<ListVerdict> {
+    if let Some(row) = list.files.file(path)
+        && let Some(listed) = &row.file.digest
+    {
+        return Some(if list_overrides(listed, stated) {
+            ListVerdict::Overridden(row.file.clone())
+        } else {
+            ListVerdict::Holds
+        });
+    }
+    (list.is_not_found || states_sha256(list)).then_some(ListVerdict::Holds)
 }
 
 /// A repository states the SHA-256 of all its large files or of none, so the beginning of a long list can settle it.
