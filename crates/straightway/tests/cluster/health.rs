@@ -100,32 +100,37 @@ fn all_members_warn_before_the_cluster_refuses_a_release() {
         Nodes::start_as(3, &flags, vec![Setup { size: "32MiB", ..Setup::default() }; 3]);
     let model = folder.path().join("model");
     std::fs::create_dir(&model).unwrap();
+    // Files are placed in the order of their names. An earlier name would push large files from one full voter to another.
+    let name = |number| format!("huggingface:acme/{number:03}");
     let mut numbers = 0..;
     let mut publish = |nodes: &Nodes, len| {
         let number = numbers.next().unwrap();
         std::fs::write(model.join("model.bin"), pattern(number, len)).unwrap();
-        let name = format!("huggingface:acme/{len}-{number}");
-        let import = || nodes.cli(0, &["import", model.to_str().unwrap(), "--as", &name]);
-        let mut is_published = false;
-        // So small a cache may be too busy for a moment.
-        nodes.wait_for("it is published or has no room", |_| {
-            let output = import();
-            is_published = output.status.success();
-            is_published || String::from_utf8_lossy(&output.stderr).contains("may keep only")
+        let output = nodes.cli(0, &["import", model.to_str().unwrap(), "--as", &name(number)]);
+        let message = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() || message.contains("may keep only"), "{message}");
+        output.status.success()
+    };
+    let wait_for_fullness = |nodes: &Nodes, fullness| {
+        nodes.wait_for("all agree on the room", |nodes| {
+            (0..3).all(|at| nodes.stats(at)["cache"]["keep_room_fullness"] == fullness)
         });
-        is_published
     };
     (0..6).for_each(|_| assert!(publish(&nodes, 5_000_000)));
     (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
-    for len in [5_000_000, 1_000_000] {
+    while publish(&nodes, 5_000_000) {}
+    wait_for_fullness(&nodes, 1);
+    (0..3).for_each(|at| wait_for_verdict(&nodes, at, "degraded", &["room"]));
+    for len in [200_000, 30_000, 100] {
         while publish(&nodes, len) {}
     }
-    (0..3).for_each(|at| wait_for_verdict(&nodes, at, "degraded", &["room"]));
+    wait_for_fullness(&nodes, 2);
     nodes.kill(2);
     nodes.restart(2);
+    wait_for_fullness(&nodes, 2);
     wait_for_verdict(&nodes, 2, "degraded", &["room"]);
     for number in 0..5 {
-        let name = format!("huggingface:acme/5000000-{number}");
+        let name = name(number);
         nodes.wait_for("it is removed", |nodes| nodes.cli(1, &["rm", &name]).status.success());
     }
     (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
