@@ -41,7 +41,7 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
     hasher: RandomState,
-    /// By the hash of the origin, the login and the [`QuotaBucket`].
+    /// By the hash of the origin, the login and the [`QuotaBucket`]. A refusal by a hub's storage has a further entry.
     windows: Mutex<HashMap<u64, QuotaWindow>>,
     /// By origin and `credentials_file`.
     refused_logins: BoundedTable<(), MAX_ACCOUNTS>,
@@ -209,10 +209,17 @@ impl Account<'_> {
     /// they enforce its allowance.
     pub(crate) fn read_redirected(&self, followed: &mut FollowedResponse) {
         count_as_quota(self.route.preset(), &mut followed.response);
-        let is_for_account =
-            !followed.is_cross_server || is_over_allowance(followed.response.headers());
-        if !followed.redirects.is_empty() && is_for_account {
-            self.read(&mut followed.response);
+        let FollowedResponse { response, redirects, is_cross_server, .. } = followed;
+        let is_refused = is_over_allowance(response.headers());
+        if !redirects.is_empty() && (!*is_cross_server || is_refused) {
+            self.read(response);
+        }
+        // The hub itself may go on serving small files, so only an answer of its storage ends the storage's refusal.
+        if *is_cross_server && response.extensions().get::<FromBackup>().is_none() {
+            let status = response.status();
+            let quota =
+                if is_refused { Quota::of(status, response.headers(), now()) } else { None };
+            self.note_quota(self.accounts.hasher.hash_one((self.key, "storage")), status, quota);
         }
     }
 
@@ -229,18 +236,18 @@ impl Account<'_> {
         if response.extensions().get::<FromBackup>().is_some() {
             return;
         }
-        self.note_quota(status, quota);
+        self.note_quota(self.key, status, quota);
         let url = response.extensions().get::<RequestedUrl>();
         if self.has_route_login && url.is_none_or(|url| self.route.is_origin(&url.0)) {
             self.note_login(response);
         }
     }
 
-    fn note_quota(&self, status: StatusCode, quota: Option<Quota>) {
+    fn note_quota(&self, key: u64, status: StatusCode, quota: Option<Quota>) {
         let now = Instant::now();
         let is_enforced = status == StatusCode::TOO_MANY_REQUESTS;
         let mut windows = self.accounts.windows.lock();
-        let known = windows.get(&self.key);
+        let known = windows.get(&key);
         // Responses overtake each other, so only a request that was sent later can show that more is left.
         let is_overtaken = known.is_some_and(|known| {
             self.sent_at < known.learned_at
@@ -252,7 +259,7 @@ impl Account<'_> {
         }
         let Some(Quota { remaining, limit, reset }) = quota else {
             if status.as_u16() < 400 && known.is_some_and(|known| known.remaining == 0) {
-                windows.remove(&self.key);
+                windows.remove(&key);
             }
             return;
         };
@@ -270,7 +277,7 @@ impl Account<'_> {
                 .is_some_and(|known| known.has_held_back && remaining <= known.remaining),
             in_flight: known.map(|known| known.in_flight.clone()).unwrap_or_default(),
         };
-        windows.insert(self.key, window);
+        windows.insert(key, window);
         if windows.len() > MAX_ACCOUNTS
             && let Some((&oldest, _)) = windows.iter().min_by_key(|(_, window)| window.learned_at)
         {

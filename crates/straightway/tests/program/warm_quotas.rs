@@ -147,15 +147,16 @@ fn a_hubs_402_is_a_used_up_quota_of_one_login() {
     };
     assert_eq!(get("10", &[]).text(), "10");
     assert_eq!(problems(&setup), ["quota"]);
-    for (method, path, body) in [
+    let statuses = [
         ("GET", "a/m/raw/main/10", None),
         ("GET", "api/models/a/m/auth-check", None),
         ("POST", "api/models/a/m/paths-info/main", Some(&b"paths=10"[..])),
-    ] {
-        let answer =
-            setup.node.client().request(method, &format!("/huggingface/{path}"), &[], body);
-        assert_eq!(answer.unwrap().status, 200, "{path}");
-    }
+    ]
+    .map(|(method, path, body)| {
+        let path = format!("/huggingface/{path}");
+        setup.node.client().request(method, &path, &[], body).unwrap().status
+    });
+    assert_eq!(statuses, [200; 3]);
     let refusal = setup.node.client().get("/huggingface/a/other/resolve/main/10").unwrap();
     assert_eq!((refusal.status, refusal.header("x-error-code")), (402, Some("EgressLimitReached")));
     assert_eq!(refusal.header("straightway-ratelimit-allowance"), None);
@@ -169,6 +170,32 @@ fn a_hubs_402_is_a_used_up_quota_of_one_login() {
     setup.reload(&format!("[[route]]\nmirror = 'npm'\norigin = '{}'", hub.url()));
     let package = || setup.node.client().get("/npm/a").unwrap();
     assert_eq!((package().status, package().header("retry-after")), (402, None));
+}
+
+#[test]
+fn a_402_of_the_hubs_storage_stays_in_health_until_the_storage_answers() {
+    let (hub, setup, _) = hub(100, 300);
+    let storage = Origin::answering(|_| Reply::status(402));
+    setup.reload(&format!(
+        "[[route]]\nmirror = 'huggingface'\norigin = '{}'\nallow_hosts = ['{}']",
+        hub.url(),
+        storage.url()
+    ));
+    let link = format!("location: {}/large", storage.url());
+    let path = |name: &str| format!("/a/m/resolve/{COMMIT}/{name}");
+    hub.decides(&path("large"), move |_| {
+        Reply::status(302)
+            .with(link.clone())
+            .with(format!("x-linked-etag: \"{}\"", sha256(b"large")))
+            .with(format!("x-repo-commit: {COMMIT}"))
+    });
+    let get = |name| setup.get(&format!("/huggingface{}", path(name)));
+    assert_eq!(get("large").0, 402);
+    assert_eq!(get("10"), (200, "10".into()));
+    assert_eq!(problems(&setup), ["quota"]);
+    storage.otherwise(|_| Reply::ok("large"));
+    assert_eq!(get("large"), (200, "large".into()));
+    assert!(problems(&setup).is_empty());
 }
 
 #[test]
