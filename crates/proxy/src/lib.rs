@@ -79,7 +79,7 @@ pub use upstream::counters::{
     ORIGIN_LATENCY_BOUNDS_US, OriginCounter, OriginCounters, OriginStats,
 };
 pub use upstream::fault::{OriginFault, Outage};
-pub use upstream::quota::retry_after_secs;
+pub use upstream::quota::{is_over_allowance, retry_after_secs};
 pub use upstream::{
     AllowlistCertVerifier, BucketObject, BucketPage, ConnectionAuthHandshake, OriginBody,
     OriginClient, OriginError, RequestBody, route_tls, tls_config,

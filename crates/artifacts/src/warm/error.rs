@@ -75,9 +75,13 @@ impl WarmError {
         matches!(self, Self::Refused { status, .. } if status.is_client_error())
     }
 
-    /// Whether a rate limit has refused the request.
+    /// Whether a rate limit or a hub's allowance has refused the request. Only a hub's 402 is transient.
     pub(super) fn is_over_quota(&self) -> bool {
-        matches!(self, Self::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. })
+        matches!(
+            self,
+            Self::Refused { status: StatusCode::TOO_MANY_REQUESTS, .. }
+                | Self::Refused { status: StatusCode::PAYMENT_REQUIRED, retry_after: Some(_), .. }
+        )
     }
 
     /// Whether the node has refused a keep because it lacks one of its responses. The admin API says so only in words.

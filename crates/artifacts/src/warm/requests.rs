@@ -15,7 +15,8 @@ use straightway_proxy::explain::{
 };
 use straightway_proxy::extent::is_partial;
 use straightway_proxy::{
-    BucketPage, HIDDEN_FAILURE_HEADER, Reason, WARM_FOR_ANY_HOST, WARM_HEADER, retry_after_secs,
+    BucketPage, HIDDEN_FAILURE_HEADER, Reason, WARM_FOR_ANY_HOST, WARM_HEADER, is_over_allowance,
+    retry_after_secs,
 };
 
 use super::error::{WarmError, display_path};
@@ -130,7 +131,7 @@ impl OpenResponse {
     pub(super) fn hidden_failure(&self) -> Option<WarmError> {
         let (status, wait_secs) =
             header_str(self.reply.headers(), HIDDEN_FAILURE_HEADER)?.split_once(' ')?;
-        let status = status.parse().ok()?;
+        let status = service_status(status.parse().ok()?, self.reply.headers());
         Some(WarmError::Refused {
             path: display_path(&self.request.path),
             status,
@@ -344,9 +345,18 @@ async fn read_body(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
     bytes
 }
 
+/// The status that the service has sent. The node turns a hub's 402 into a 429 for `warm`, because earlier releases wait only for that.
+fn service_status(status: StatusCode, headers: &HeaderMap) -> StatusCode {
+    if status == StatusCode::TOO_MANY_REQUESTS && is_over_allowance(headers) {
+        StatusCode::PAYMENT_REQUIRED
+    } else {
+        status
+    }
+}
+
 /// Says why a service answers with this transient status.
 pub(super) fn cause_of_wait(status: StatusCode) -> &'static str {
-    if status == StatusCode::TOO_MANY_REQUESTS {
+    if matches!(status.as_u16(), 402 | 429) {
         "the service's quota is used up"
     } else {
         "the service is unavailable"
@@ -408,6 +418,7 @@ async fn error_from_reply(
     let hub_message =
         if is_from_hub { header_str(reply.headers(), "x-error-message") } else { None };
     let hub_message = hub_message.map(str::to_owned);
+    let service_status = service_status(status, reply.headers());
     let body_message = node
         .detail_of(status, &String::from_utf8_lossy(&read_body(reply, MAX_MESSAGE_BYTES).await));
     let advice = match status {
@@ -422,7 +433,7 @@ async fn error_from_reply(
         message if status.is_client_error() => format!("{message}; {advice}"),
         message => message.to_owned(),
     };
-    WarmError::Refused { path: display_path(path), status, detail, retry_after }
+    WarmError::Refused { path: display_path(path), status: service_status, detail, retry_after }
 }
 
 /// Reads the cache outcome from `Cache-Status`. Each cluster member that handled the response adds an entry, and the last of these entries

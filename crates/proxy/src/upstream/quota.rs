@@ -96,8 +96,8 @@ pub(crate) fn count_as_quota<B>(preset: Option<&dyn Preset>, response: &mut Resp
     }
 }
 
-/// Whether [`count_as_quota`] has marked the response.
-pub(crate) fn is_over_allowance(headers: &HeaderMap) -> bool {
+/// Whether the node's response is a hub's 402 that has become a 429, or stands in for one.
+pub fn is_over_allowance(headers: &HeaderMap) -> bool {
     headers.contains_key(ALLOWANCE_HEADER)
 }
 

@@ -173,6 +173,19 @@ fn a_hubs_402_is_a_used_up_quota_of_one_login() {
 }
 
 #[test]
+fn warm_names_a_hubs_402() {
+    let (hub, setup) = hub_without_lifetimes();
+    assert_ran(warm(&setup, &[MODEL, "--keep", "forever"], ""), 0, "12 files");
+    hub.otherwise(|_| Reply::status(402));
+    // The node has a stored answer only for the first model.
+    for (model, code) in [(MODEL, 0), ("huggingface:a/other", 1)] {
+        let ran = warm(&setup, &[model], "");
+        assert!(ran.1.contains("quota is used up") && !ran.1.contains("Too Many"), "{}", ran.1);
+        assert_ran(ran, code, "402 Payment Required");
+    }
+}
+
+#[test]
 fn a_402_of_the_hubs_storage_stays_in_health_until_the_storage_answers() {
     let (hub, setup, _) = hub(100, 300);
     let storage = Origin::answering(|_| Reply::status(402));
