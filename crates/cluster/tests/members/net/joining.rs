@@ -196,6 +196,6 @@ async fn a_member_that_closes_after_the_handshake_without_a_reason_is_asked_agai
         }
         member.close().await;
     });
-    let error = ask(&ticket, &joiner()).await.expect_err("nobody lets it in").to_string();
+    let error = ask(&ticket, &joiner()).await.expect_err("refused").to_string();
     assert!(error.contains("the second answer"), "{error}");
 }
