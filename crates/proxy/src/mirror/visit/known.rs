@@ -21,7 +21,7 @@ use crate::mirror::response::{as_client, grants_access, join_name_and_body, set_
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, SharedBodyId, parse_header};
+use crate::request::mirrored::{MirrorStep, SharedBodyId, has_only_xet_hash, parse_header};
 use crate::store::responses::ResponseStore;
 
 /// Maximum number of revisions to search for a file. Also limits how many cached files are checked to prove that a client may read a
@@ -363,6 +363,15 @@ impl MirrorHandler<'_> {
         };
         if !self.satisfies_if_match(&name) {
             return None;
+        }
+        // A Xet hash is not verifiable, so it does not lead to the body of another commit.
+        let own_path;
+        let mut paths = paths;
+        if has_only_xet_hash(name_entry.head.headers()) {
+            let requested = paths.first()?;
+            let at_commit = reader.locate_body(&requested.located, name_entry.head.headers());
+            own_path = [at_commit.unwrap_or_else(|| requested.clone())];
+            paths = &own_path;
         }
         let mut tried_keys = BTreeSet::new();
         // If there is no digest, try only the first path, because an `ETag` identifies content only at its own URL.
