@@ -294,6 +294,12 @@ impl Ledger {
         self.catalog.indexes().keys.users(key).any(|user| user.lease().is_some())
     }
 
+    /// Returns the files of all leases to which the response with the cache key `key` belongs.
+    pub fn leased_files_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a File> {
+        let leases = self.leases().values();
+        leases.flat_map(move |lease| stems_of(key).filter_map(|stem| lease.files.get(stem)))
+    }
+
     /// Returns the files of all items to which the response with the cache key `key` belongs.
     pub fn files_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a File> {
         let items = self.catalog.indexes().keys.users(key).filter_map(|user| match user {

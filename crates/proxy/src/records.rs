@@ -39,6 +39,11 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether the response with the cache key `key` belongs to a file that a finished command has stored and kept. Does not wait.
     fn is_held(&self, key: &str) -> bool;
 
+    /// Whether a running command has leased the file of the response `key` through `route`. Does not wait.
+    fn is_leased_through(&self, _key: &str, _route: &Route) -> bool {
+        false
+    }
+
     /// Whether the response `key`, or one whose key begins with `key#`, belongs to an own version. Does not wait.
     fn has_own_file_at(&self, key: &str) -> bool;
 

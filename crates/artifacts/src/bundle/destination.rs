@@ -24,6 +24,7 @@ pub(super) struct ImportDestination {
     pub(super) site: Arc<TransferMirror>,
     pub(super) path: String,
     pub(super) form: EntrySelector,
+    pub(super) is_own: bool,
 }
 
 impl ImportDestination {

@@ -154,8 +154,12 @@ impl<'a> BundleRepair<'a> {
             if lost.is_empty() {
                 continue;
             }
-            let destination =
-                |form| ImportDestination { site: site.clone(), path: path.clone(), form };
+            let destination = |form| ImportDestination {
+                site: site.clone(),
+                path: path.clone(),
+                form,
+                is_own: record.is_own,
+            };
             let name_fields = record.kind.rules().name_fields(record, &file);
             let audience = audience_to_restore(
                 &routes,

@@ -224,7 +224,7 @@ impl BundleStore {
                 }
                 None => bytes,
             };
-            let mut headers = self.headers(&request, digest, blob.len);
+            let mut headers = self.headers(destination, &request, digest, blob.len);
             if !digest.is_verifiable() {
                 TransferMirror::note_computed_digest(&mut headers, &blob_digest);
             }
@@ -272,6 +272,7 @@ impl BundleStore {
                         site: site.clone(),
                         path: record.path_of(file),
                         form: EntrySelector::Name,
+                        is_own: record.is_own,
                     };
                     running_stores.push(self.store_name(destination, file, extra_headers));
                 }
@@ -290,7 +291,7 @@ impl BundleStore {
         extra_headers: Vec<(&'static str, String)>,
     ) -> Result<ImportDestination, TransferError> {
         let request = self.request(&destination)?;
-        let mut headers = self.headers(&request, &file.digest, file.size);
+        let mut headers = self.headers(&destination, &request, &file.digest, file.size);
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
@@ -359,8 +360,18 @@ impl BundleStore {
         }
     }
 
-    fn headers(&self, request: &ProxyRequest, digest: &Digest, len: u64) -> HeaderMap {
+    fn headers(
+        &self,
+        destination: &ImportDestination,
+        request: &ProxyRequest,
+        digest: &Digest,
+        len: u64,
+    ) -> HeaderMap {
         let mut headers = file_headers(digest, len);
+        // A shared body may also belong to a file of the service.
+        if destination.is_own && !request.is_for_shared_body() {
+            TransferMirror::mark_as_own(&mut headers);
+        }
         if self.keys_with_credentials.contains(request.key()) {
             TransferMirror::bind_to_credentials(&mut headers);
         }
@@ -422,8 +433,12 @@ fn body_destinations(
                 paths.push(branch_record.path_of(file));
             }
         }
-        let destination =
-            |path| ImportDestination { site: site.clone(), path, form: EntrySelector::of(file) };
+        let destination = |path| ImportDestination {
+            site: site.clone(),
+            path,
+            form: EntrySelector::of(file),
+            is_own: artifact.is_own,
+        };
         destinations
             .extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
     }

@@ -191,6 +191,14 @@ impl RecordSource for Artifacts {
         ledger.files_of(key).any(|file| file.stored.body && ledger.is_held(&file.key))
     }
 
+    fn is_leased_through(&self, key: &str, route: &Route) -> bool {
+        let routes = self.keeps.routes();
+        self.ledger.read().leased_files_of(key).any(|file| {
+            let (host, path) = file.host_and_path();
+            matches!(routes.choose(host, path), Ok(Some(chosen)) if chosen.name() == route.name())
+        })
+    }
+
     fn has_own_file_at(&self, key: &str) -> bool {
         self.ledger.read().has_own_file_in(&Purge::Prefix(format!("{key}#").into()))
     }

@@ -15,7 +15,7 @@ use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
     COMPUTED_DIGEST_HEADER, DIGEST_HEADER, FORMER_VERSION_HEADER, IMPORTED_HEADER, LENGTH_HEADER,
-    VERIFIED_HEADER, WITNESS_HEADER, has_only_xet_hash, name_grants_access,
+    OWN_HEADER, VERIFIED_HEADER, WITNESS_HEADER, has_only_xet_hash, name_grants_access,
 };
 use crate::upstream::quota::restore_refusal;
 
@@ -121,6 +121,7 @@ pub(super) fn finish(
         FORMER_VERSION_HEADER,
         IMPORTED_HEADER,
         LENGTH_HEADER,
+        OWN_HEADER,
         VERIFIED_HEADER,
         WITNESS_HEADER,
     ] {

@@ -224,6 +224,9 @@ impl MirrorService {
             Box::pin(visit.store_for_any_host()).await;
         }
         let result = visit.answer().await;
+        if let Some(absence) = own::hide_unpublished(request, preset, &result) {
+            return Ok(absence);
+        }
         let place = &visit.mirror_request.located.place;
         let answer = result.as_ref().ok().map(|response| (&response.head, response.result.served));
         let present_name = visit.reader().present_name(place, answer).await;

@@ -33,6 +33,8 @@ pub(crate) const WITNESS_HEADER: HeaderName = HeaderName::from_static("straightw
 /// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS_HEADER`]), because bodies fetched by an early
 /// release lack one too.
 pub(crate) const IMPORTED_HEADER: HeaderName = HeaderName::from_static("straightway-imported");
+/// Internal header that marks an entry as a part of an own version. The ledger knows that only once the publication has succeeded.
+pub(crate) const OWN_HEADER: HeaderName = HeaderName::from_static("straightway-own");
 /// Internal header that lets the node fall back to a file's last fully cached version during an outage. It holds that version's headers,
 /// one `NAME:VALUE` per line. It is set when a newer version is known but its body is not cached yet.
 pub(crate) const FORMER_VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-former");

@@ -13,7 +13,7 @@ use crate::mirror::service::MirrorService;
 use crate::mirror::visit::any_host::unrewritten_request;
 use crate::request::mirrored::{
     COMPUTED_DIGEST_HEADER, DIGEST_HEADER, IMPORTED_HEADER, LENGTH_HEADER, MirrorRequest,
-    MirrorStep, SharedBodyId, set_header,
+    MirrorStep, OWN_HEADER, SharedBodyId, set_header,
 };
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
@@ -138,6 +138,11 @@ impl TransferMirror {
     /// once the route loses them.
     pub fn bind_to_credentials(headers: &mut HeaderMap) {
         headers.insert(IMPORTED_HEADER, HeaderValue::from_static("0"));
+    }
+
+    /// Marks an entry to store as a part of an own version, so that no route with further readers takes it for the service's.
+    pub fn mark_as_own(headers: &mut HeaderMap) {
+        headers.insert(OWN_HEADER, HeaderValue::from_static("1"));
     }
 
     /// Notes the SHA-256 of a body to store whose own digest is not verifiable, so that `verify` can check it.

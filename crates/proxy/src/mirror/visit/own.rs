@@ -25,6 +25,7 @@ use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
 use crate::records::Ownership;
 use crate::request::ProxyRequest;
+use crate::request::mirrored::OWN_HEADER;
 use crate::route::{MirrorRouting, Route, spelling};
 use crate::upstream::{OriginError, RequestBody};
 
@@ -44,6 +45,9 @@ struct OwnVisit<'a> {
 impl MirrorService {
     /// Whether a request may be about an own name, so that it must not be sent to the service.
     pub(crate) async fn is_about_own_name(&self, request: &ProxyRequest) -> bool {
+        if self.is_being_published_nearby(request) {
+            return true;
+        }
         if !self.may_have_own_names(&request.route) {
             return false;
         }
@@ -55,6 +59,16 @@ impl MirrorService {
             }
         }
         false
+    }
+
+    /// Whether a stricter mirror is storing an own file under the key of `request`. The ledger does not have its name before the first
+    /// version is complete, and the service's file would replace it.
+    fn is_being_published_nearby(&self, request: &ProxyRequest) -> bool {
+        let key = request.key();
+        request.route.neighbours.stricter.iter().any(|mirror| {
+            self.cache.record_source().is_some_and(|source| source.is_leased_through(key, mirror))
+                && mirror.repositories_of_key(key).iter().any(|name| mirror.reserves(name))
+        })
     }
 
     /// Takes no lock, because every request of a mirror calls it.
@@ -84,6 +98,9 @@ impl MirrorService {
         for mirror in &route.neighbours.stricter {
             if route.shares_records_with(mirror) {
                 continue;
+            }
+            if self.is_being_published_nearby(request) {
+                return true;
             }
             for name in mirror.repositories_of_key(request.key()) {
                 let is_reserved = mirror.reserves(&name);
@@ -221,6 +238,23 @@ impl<'a> OwnVisit<'a> {
             None,
         )
     }
+}
+
+/// Returns a 404 if a request for a name of the service has found an own file that a stricter mirror may have stored. A publication that
+/// has failed leaves its files in the cache.
+pub(super) fn hide_unpublished(
+    request: &ProxyRequest,
+    preset: &dyn Preset,
+    found: &MirrorResult,
+) -> Option<ProxyResponse> {
+    if request.route.neighbours.stricter.is_empty()
+        || !found.as_ref().ok()?.head.headers().contains_key(OWN_HEADER)
+    {
+        return None;
+    }
+    let mut absence = preset.absence(as_client(request, "").path, NOT_FOUND_MESSAGE);
+    absence.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
+    Some(local_response(request, preset, absence, Reason::OwnAnswer))
 }
 
 /// The own versions that this route may serve.
