@@ -86,8 +86,9 @@ pub(crate) fn own_release(release: Release, build: Build) -> Bytes {
     let name = release.kind.repository();
     let version = release.version();
     let mut bodies = BTreeMap::from([(file.digest.clone(), &file.bytes[..])]);
+    let paths: Vec<_> = [file.path.clone()].into_iter().chain(release.twin_path()).collect();
     let package = |kind, algorithm| ArtifactRecord {
-        files: vec![package_file(&file.path, &file.bytes, algorithm)],
+        files: paths.iter().map(|path| package_file(path, &file.bytes, algorithm)).collect(),
         is_own: true,
         is_local: true,
         ..ArtifactRecord::new(kind, name.to_owned(), version.clone())

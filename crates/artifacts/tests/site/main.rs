@@ -10,7 +10,7 @@
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
 //!
-//! The seeds of `own_packages` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
+//! The seeds of `own_packages` and `refusals` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
 #![cfg(target_os = "linux")]
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
@@ -37,6 +37,7 @@ mod pruning;
 mod races;
 #[cfg(target_env = "gnu")]
 mod read_errors;
+mod refusals;
 mod repeats;
 mod run;
 mod scenario;
@@ -240,6 +241,17 @@ fn a_member_without_a_majority_passes_on_no_404_for_a_kept_file() {
     }
 }
 
+#[test]
+fn a_commit_is_kept_beside_another_one_with_the_same_xet_hash() {
+    let steps = vec![
+        Step::Run(0, Command::Import(Repository::Xet.version(1), Some(HoldTime::Forever))),
+        Step::Run(0, Command::Warm(Target::Exact(Repository::Xet.version(0)), HoldTime::Forever)),
+    ];
+    for members in [1, 3] {
+        passes(Setup { is_offline: false, ..offline_site(members) }, steps.clone());
+    }
+}
+
 fn offline_site(members: usize) -> Setup {
     Setup { members, disks: 1, is_offline: true, network: None, variety: Variety::Uniform }
 }
@@ -285,6 +297,20 @@ fn search(shard: u64) {
         failed.is_empty(),
         "seeds {failed:?} failed; repeat one with SITE_SEED and SITE_SEEDS=1"
     );
+}
+
+/// Runs the seeds of scenarios that have steps of their own, and are not reduced.
+fn search_with(usual_count: u64, run_seed: impl Fn(u64) -> Result<(), String>) {
+    let _alone = ONE_TEST.lock();
+    let first = variable("SITE_SEED").unwrap_or(0);
+    let seeds = first..first + variable("SITE_SEEDS").unwrap_or(usual_count);
+    let failures = seeds.filter_map(|seed| {
+        println!("seed {seed} fails: {}", run_seed(seed).err()?);
+        Some(seed)
+    });
+    let limit = variable("SITE_FAILURES").unwrap_or(1).try_into().expect("a small number");
+    let failed: Vec<_> = failures.take(limit).collect();
+    assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
 /// Reduces a failing scenario, and prints its last failing run.

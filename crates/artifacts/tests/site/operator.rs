@@ -8,6 +8,7 @@ use straightway_artifacts::warm::{Keeper as _, WarmError};
 use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::node::machine::change_file;
+use crate::node::routes::NODE_HOST;
 use crate::scenario::{Command, HoldTime};
 use crate::site::Site;
 use crate::world::catalog::{File, Repository, Version};
@@ -29,6 +30,16 @@ impl Site {
     #[track_caller]
     pub(crate) fn import(&self, version: Version) {
         self.succeeds(0, Command::Import(version, Some(HoldTime::Forever)));
+    }
+
+    /// Keeps a stored version of the package by its path, because `warm` has no login for it.
+    pub(crate) fn keep_tarball(&self, index: usize, version: Version) {
+        let files = [json!({ "path": version.repository.at_node(&version.files()[0].path) })];
+        let keep = json!({ "name": version.name(), "forever": true, "files": files });
+        let request = json!({ "host": NODE_HOST, "keeps": [keep] });
+        let request = serde_json::from_value(request).expect("a request");
+        let keeping = self.machines[index].spawn(|node| async move { node.make(request).await });
+        self.finish(keeping).expect("an end").expect("a keep");
     }
 
     /// Downloads all files of a version. The error is the first bad status.

@@ -2,6 +2,7 @@
 //!
 //! These have steps and a model of their own, because one name and version can have several builds.
 mod generate;
+mod leaks;
 mod model;
 mod run;
 
@@ -12,7 +13,7 @@ use self::run::{Step, Trouble, run};
 use crate::scenario::transfer::Medium;
 use crate::scenario::{Activation, CatchUp, Setup};
 use crate::world::releases::{Build, Kind, Release};
-use crate::{ONE_TEST, offline_site, variable};
+use crate::{ONE_TEST, offline_site, search_with};
 
 const RESERVE: Step = Step::Reserve(Activation::Reload);
 const TARBALL: Release = Release { kind: Kind::Npm, number: 0 };
@@ -20,17 +21,10 @@ const WHEEL: Release = Release { kind: Kind::Wheel, number: 0 };
 
 #[test]
 fn published_files_outlast_the_scenarios_of_seeds() {
-    let _alone = ONE_TEST.lock();
-    let first = variable("SITE_SEED").unwrap_or(0);
-    let seeds = first..first + variable("SITE_SEEDS").unwrap_or(rounds(2, 60));
-    let failures = seeds.filter_map(|seed| {
+    search_with(rounds(2, 60), |seed| {
         let (setup, steps) = generate::generate(seed);
-        println!("seed {seed} fails: {}", run(setup, &steps).err()?);
-        Some(seed)
+        run(setup, &steps).map(drop)
     });
-    let limit = variable("SITE_FAILURES").unwrap_or(1).try_into().expect("a small number");
-    let failed: Vec<_> = failures.take(limit).collect();
-    assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
 #[test]
@@ -122,6 +116,36 @@ fn a_purge_spares_a_version_that_is_being_published_again() {
                 .map(|events| Step::Interrupt(0, publication, events, purge)),
         );
         passes(members, &steps);
+    }
+}
+
+#[test]
+fn nothing_own_leaks_at_an_open_route_or_after_the_end_of_a_reservation() {
+    for members in [1, 3].into_iter().take(rounds(1, 2)) {
+        let mut steps = vec![Step::AddOpenRoutes, RESERVE];
+        steps.extend(Kind::ALL.map(|kind| publish(0, kind.releases()[1], Build::First)));
+        steps.extend([Step::Unreserve(Activation::Restart), Step::TryBackup(0)]);
+        passes(members, &steps);
+    }
+}
+
+#[test]
+fn an_open_route_serves_no_file_of_an_unfinished_publication() {
+    for kind in Kind::ALL {
+        let [release, _] = kind.releases();
+        let [publication, pull] =
+            [Action::Publish(release, Build::First), Action::PullOpenly(release)];
+        let mut steps = vec![Step::AddOpenRoutes, RESERVE];
+        for events in (1..20).step_by(rounds(3, 1)) {
+            steps.extend([
+                Step::Interrupt(0, publication, events, Trouble::Run(0, pull)),
+                Step::Run(0, Action::Remove(release)),
+                Step::Interrupt(0, publication, events, Trouble::Leave),
+                Step::Run(0, pull),
+                Step::Run(0, Action::Remove(release)),
+            ]);
+        }
+        passes(1, &steps);
     }
 }
 

@@ -27,9 +27,10 @@ use crate::oracle::model::Model;
 use crate::oracle::observe::{Observation, Wanted};
 use crate::oracle::printed_tags::{judge_printed_tags, kept_tags};
 use crate::scenario::transfer::TransferWay;
-use crate::scenario::{Activation, CatchUp, Command, Scenario, Step, Variety};
+use crate::scenario::{Activation, CatchUp, Command, Reaction, Scenario, Step, Variety};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Tag, Version};
+use crate::world::service::OutageAnswer;
 use crate::world::wall_clock::now_ms;
 
 /// The seconds that pass between the looks at a site that breaks an invariant which may lag.
@@ -243,7 +244,12 @@ impl Run {
             Step::Republish(version, rebuild, reaction) => {
                 self.republish(version, rebuild, reaction)?;
             }
-            Step::Maintenance(pick, reaction) => self.maintain_service(pick, reaction)?,
+            Step::Maintenance(pick, reaction) => {
+                self.disguise_outage(pick, OutageAnswer::MaintenancePage, reaction)?;
+            }
+            Step::UseUpAllowance(pick) => {
+                self.disguise_outage(pick, OutageAnswer::NoAllowance, Reaction::PurgeSoftly(pick))?;
+            }
             Step::Revoke(pick) => self.revoke(pick),
             Step::NewUrl => {
                 self.has_had_new_url = true;

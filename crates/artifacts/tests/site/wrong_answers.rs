@@ -1,9 +1,7 @@
 //! A service answers with something else than the kept content.
-use serde_json::json;
-use straightway_artifacts::warm::Keeper as _;
 use straightway_testing::rounds;
 
-use crate::node::routes::{NAME_LIFETIME, NODE_HOST};
+use crate::node::routes::NAME_LIFETIME;
 use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, Command, HoldTime, Reaction, Setup, Step, Target};
 use crate::site::Site;
@@ -91,12 +89,7 @@ fn a_private_tarball_outlasts_a_build_of_another_media_type() {
     };
     assert_eq!(gets_kept_bytes(), Some(Ok(true)));
     site.timeline.rest();
-    let files = [json!({ "path": package.at_node(&tarball.path) })];
-    let keep = json!({ "name": package.version(0).name(), "forever": true, "files": files });
-    let request =
-        serde_json::from_value(json!({ "host": NODE_HOST, "keeps": [keep] })).expect("a request");
-    let keeping = site.machines[0].spawn(|node| async move { node.make(request).await });
-    site.finish(keeping).expect("an end").expect("a keep");
+    site.keep_tarball(0, package.version(0));
     site.service.state().republished = Some((&tarball.path, Rebuild::Both));
     site.timeline.pass(2 * NAME_LIFETIME);
     assert_eq!(gets_kept_bytes(), Some(Ok(true)));
@@ -112,6 +105,13 @@ fn a_maintenance_page_hides_no_imported_package_then_or_in_a_later_outage() {
 fn a_maintenance_page_hides_no_kept_version() {
     for repository in [Repository::Model, Repository::Image, Repository::Package] {
         after_keep(repository, Step::Maintenance(0, PURGE));
+    }
+}
+
+#[test]
+fn a_used_up_allowance_hides_no_kept_model() {
+    for repository in [Repository::Sibling, Repository::Xet] {
+        after_keep(repository, Step::UseUpAllowance(0));
     }
 }
 

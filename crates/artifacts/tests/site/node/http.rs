@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::{CONTENT_LENGTH, HOST};
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, StreamBody};
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -19,7 +19,7 @@ use straightway_buffer::Reason;
 use straightway_proxy::explain::{CHECK_COMMAND, EXPLAIN_HEADER};
 use straightway_proxy::{
     ClientInfo, HotBody, HotHit, MEMBER_AUTH_HEADER, ProxyBody, ProxyError, ProxyRequest,
-    ProxyResponse,
+    ProxyResponse, UploadedNames,
 };
 use tokio::net::TcpListener;
 
@@ -34,7 +34,8 @@ impl Node {
     pub(super) fn mirror_path(&self, kind: &str) -> Option<String> {
         let routes = self.proxy.routes.load();
         let preset = straightway_mirrors::find_preset(kind)?;
-        let route = routes.iter().find(|route| route.preset() == Some(preset))?;
+        let mut mirrors = routes.iter().filter(|route| route.preset() == Some(preset));
+        let route = mirrors.find(|route| route.settings.stricter_mirrors.is_empty())?;
         Some(route.settings.path.clone())
     }
 
@@ -66,6 +67,16 @@ impl Node {
 
     pub(super) async fn get(&self, request: &Arc<ProxyRequest>) -> Response<Body> {
         respond(self.proxy.get(request, Extensions::new).await)
+    }
+
+    /// Passes on an upload as the program does if the route reserves no name. `name` is the package that its body names.
+    pub(crate) async fn upload(&self, request: Request<Bytes>, name: Option<&str>) -> u16 {
+        let (parts, body) = request.into_parts();
+        let request = self.proxy_request(parts).expect("a route");
+        let body = Full::new(body).map_err(Into::into).boxed_unsync();
+        let mut extensions = Extensions::new();
+        extensions.insert(UploadedNames(name.map(str::to_owned).into_iter().collect()));
+        respond(self.proxy.forward(&request, body, extensions).await).status().as_u16()
     }
 
     /// Reports whether the response to `request` is stored.

@@ -15,6 +15,9 @@ use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN};
 
 /// The host by which clients know every member.
 pub(crate) const NODE_HOST: &str = "node.test";
+/// The host of the open route for images. The other open routes have [`OPEN_PATH`] before their usual one.
+pub(crate) const OPEN_HOST: &str = "open.test";
+pub(crate) const OPEN_PATH: &str = "/open";
 /// How long a mirror uses a name without asking the service.
 pub(crate) const NAME_LIFETIME: Duration = Duration::from_secs(4);
 
@@ -32,11 +35,28 @@ impl MirrorSettings {
             return Vec::new();
         }
         let python = self.edits.contains(&Setting::PythonMirror).then_some("pypi");
-        ["huggingface", "docker", "npm"]
-            .into_iter()
-            .chain(python)
-            .map(|kind| self.route(kind))
-            .collect()
+        let kinds: Vec<_> = ["huggingface", "docker", "npm"].into_iter().chain(python).collect();
+        let mut routes = Vec::new();
+        for kind in kinds {
+            // It comes first, because the keys of an origin are attributed to its first mirror.
+            if self.edits.contains(&Setting::OpenRoutes) {
+                routes.push(self.open_route(kind, routes.len() + 1));
+            }
+            routes.push(self.route(kind));
+        }
+        routes
+    }
+
+    /// The program finds the position of the `stricter` mirror by comparing the readers of the routes.
+    fn open_route(&self, kind: &str, stricter: usize) -> RouteSettings {
+        let mut route = Self { edits: BTreeSet::new(), ..self.clone() }.route(kind);
+        if kind == "docker" {
+            route.host = Some(OPEN_HOST.parse().expect("a host"));
+        } else {
+            route.path.insert_str(0, OPEN_PATH);
+        }
+        route.stricter_mirrors.push(stricter);
+        route
     }
 
     fn route(&self, kind: &str) -> RouteSettings {
@@ -146,6 +166,7 @@ impl MirrorSettings {
             | Setting::MinAge
             | Setting::FurtherOrigin
             | Setting::NoRoute
+            | Setting::OpenRoutes
             | Setting::PythonMirror => {}
         }
     }

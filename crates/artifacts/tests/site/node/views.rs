@@ -60,7 +60,11 @@ impl Node {
         path: &str,
         login: Option<&str>,
     ) -> Result<Vec<Bytes>, u16> {
-        let parts = self.client_request(repository, path, login);
+        self.pieces_for(self.client_request(repository, path, login)).await
+    }
+
+    /// The same for any request.
+    pub(crate) async fn pieces_for(&self, parts: Parts) -> Result<Vec<Bytes>, u16> {
         let response = self.get_as_client(parts).await.ok_or(404_u16)?;
         if response.status() != 200 {
             return Err(response.status().as_u16());

@@ -37,6 +37,8 @@ pub(crate) enum Invariant {
     PublishedFilesStay,
     /// An own version stays kept and served until `rm`, a `prune` that names it, or the end that its publisher has given it.
     OwnVersionsStay,
+    /// An open route serves no own version of a private one, and the service gets no upload of an own name, reserved or not.
+    NothingOwnLeaks,
 }
 
 #[derive(Debug, Clone)]
@@ -55,7 +57,8 @@ impl Invariant {
             | Self::ExportTakesKept
             | Self::BackupServesKept
             | Self::TagsArePrinted
-            | Self::PublishedFilesStay => false,
+            | Self::PublishedFilesStay
+            | Self::NothingOwnLeaks => false,
             Self::KeptIsServed | Self::TagsFollowCommands | Self::OwnVersionsStay => {
                 !follows_command
             }

@@ -229,7 +229,7 @@ pub(crate) async fn pinned_view(node: Arc<Node>, version: Version) -> ClientView
     view
 }
 
-fn listed_in(page: &[u8]) -> BTreeSet<Version> {
+pub(crate) fn listed_in(page: &[u8]) -> BTreeSet<Version> {
     let page: serde_json::Value = serde_json::from_slice(page).unwrap_or_default();
     let is_listed = |version: &Version| {
         page["versions"][version.revision()]["dist"]["integrity"] == integrity(&version.files()[0])

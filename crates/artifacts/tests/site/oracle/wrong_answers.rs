@@ -10,8 +10,8 @@ pub(crate) fn judge_republished(view: &ClientView, kept: Version) -> Result<(), 
     )
 }
 
-/// Both views have only kept versions. As the manual says, the page may answer for the tag of an image.
-pub(crate) fn judge_maintenance(
+/// Both views have only kept versions. As the manual says, a maintenance page may answer for the tag of an image.
+pub(crate) fn judge_disguised_outage(
     in_outage: &ClientView,
     view: &ClientView,
 ) -> Result<(), Violation> {
@@ -24,7 +24,7 @@ pub(crate) fn judge_maintenance(
         let is_served = view.installs(version) && (has_tags || repository == Repository::Image);
         Invariant::KeptIsServed.demand(
             is_served,
-            format_args!("a maintenance page hides {version:?}, and a client gets {view:?}"),
+            format_args!("the service's answer hides {version:?}, and a client gets {view:?}"),
         )?;
     }
     Ok(())

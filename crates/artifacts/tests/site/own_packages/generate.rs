@@ -11,6 +11,7 @@ use crate::world::releases::{Build, Kind, Release};
 struct Generator {
     random: Random,
     kind: Kind,
+    has_open_routes: bool,
 }
 
 pub(super) fn generate(seed: u64) -> (Setup, Vec<Step>) {
@@ -24,12 +25,15 @@ pub(super) fn generate(seed: u64) -> (Setup, Vec<Step>) {
         variety: Variety::Uniform,
     };
     let kind = random.one_of(&[Kind::Npm, Kind::Npm, Kind::Wheel, Kind::Wheel, Kind::Image]);
-    (setup, Generator { random, kind }.steps())
+    (setup, Generator { random, kind, has_open_routes: seed % 2 == 1 }.steps())
 }
 
 impl Generator {
     fn steps(&mut self) -> Vec<Step> {
         let mut steps = vec![Step::Use(self.random.one_of(&[Medium::Pipe, Medium::File]))];
+        if self.has_open_routes {
+            steps.push(Step::AddOpenRoutes);
+        }
         for _ in 0..self.random.below(4) {
             steps.push(Step::Pull(self.pick(), self.release(), self.random.one_in(2)));
         }
@@ -39,6 +43,10 @@ impl Generator {
         steps.push(Step::Reserve(self.random.one_of(&[Activation::Reload, Activation::Restart])));
         for _ in 0..3 + self.random.below(4) {
             steps.push(self.step());
+        }
+        if self.has_open_routes && self.random.one_in(2) {
+            let activation = self.random.one_of(&[Activation::Reload, Activation::Restart]);
+            steps.extend([Step::Unreserve(activation), Step::Kill(self.pick())]);
         }
         steps.extend([self.catch_up(), Step::TryBackup(self.pick())]);
         steps
@@ -62,6 +70,9 @@ impl Generator {
 
     fn action(&mut self) -> Action {
         let release = self.release();
+        if self.has_open_routes && self.random.one_in(4) {
+            return Action::PullOpenly(release);
+        }
         match self.random.below(18) {
             // The tag of an image may move, so it has nothing to refuse.
             0..3 if self.kind != Kind::Image => Action::Publish(release, Build::Second),

@@ -15,6 +15,8 @@ pub(super) enum Action {
     Prune(Option<Kind>),
     ExportKept,
     Slip(Release, Slip),
+    /// A client of the open route asks for a release. Until the name has an own version, it gets the stranger's.
+    PullOpenly(Release),
 }
 
 /// A command that would take any other kept version.
@@ -49,6 +51,8 @@ pub(super) enum Answer {
     /// The file is published with other bytes.
     OtherBytes,
     NoRoom,
+    /// The open route has shown an own build.
+    Leaked,
     /// It has failed, or its end is unknown.
     Failed(String),
 }
@@ -79,12 +83,14 @@ fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
         Action::Prune(Some(kind)) if kind.releases().iter().all(|it| state.contains_key(it)) => {
             kind.releases().map(without).into_iter().chain([state.clone()]).collect()
         }
-        Action::Prune(_) | Action::ExportKept | Action::Slip(..) => vec![state.clone()],
+        Action::Prune(_) | Action::ExportKept | Action::Slip(..) | Action::PullOpenly(_) => {
+            vec![state.clone()]
+        }
     };
     match answer {
         Answer::Done => effects,
         Answer::OtherBytes if !effects.is_empty() => Vec::new(),
-        Answer::OtherBytes | Answer::NoRoom => vec![state.clone()],
+        Answer::OtherBytes | Answer::NoRoom | Answer::Leaked => vec![state.clone()],
         Answer::Failed(_) => [effects, vec![state.clone()]].concat(),
     }
 }

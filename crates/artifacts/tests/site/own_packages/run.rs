@@ -11,6 +11,7 @@ use straightway_artifacts::commands::PruneRequest;
 use straightway_artifacts::warm::{KeepDuration, Keeper as _, WarmTarget};
 use straightway_cache::Purge;
 
+use super::leaks;
 use super::model::{Action, Answer, Published, Slip, after_all};
 use crate::bundles;
 use crate::cluster::link::Fate;
@@ -38,6 +39,10 @@ pub(super) enum Step {
     Pull(Pick, Release, bool),
     /// The routes get `own_names`. Commands come only after this, and so do the checks.
     Reserve(Activation),
+    /// The routes lose `own_names`. Names without an own version are the stranger's again.
+    Unreserve(Activation),
+    /// From now on, each check also tries the [ways of a leak](leaks).
+    AddOpenRoutes,
     Run(Pick, Action),
     /// Something happens to a command after a number of [events](crate::cluster::breakpoint), or after its end.
     Interrupt(Pick, Action, u32, Trouble),
@@ -64,6 +69,8 @@ pub(super) enum Trouble {
 struct View {
     listed: BTreeSet<(Release, Build)>,
     served: BTreeSet<(Release, Build)>,
+    /// What is served under the name for a second platform.
+    twins: BTreeSet<(Release, Build)>,
     kept_for_ever: BTreeSet<Release>,
     /// The statuses other than 200 and 404, by path.
     errors: BTreeMap<String, u16>,
@@ -75,6 +82,7 @@ struct Run {
     /// What the steps have named.
     kinds: BTreeSet<Kind>,
     medium: Medium,
+    was_reserved: bool,
     is_full: bool,
     /// Whether an absent member may have left a lease, for which a publication waits in vain.
     may_be_leased: bool,
@@ -89,6 +97,7 @@ pub(super) fn run(setup: Setup, steps: &[Step]) -> Result<Vec<Answer>, String> {
         states: [Published::new()].into(),
         kinds: BTreeSet::new(),
         medium: Medium::Pipe,
+        was_reserved: false,
         is_full: false,
         may_be_leased: false,
         answers: Vec::new(),
@@ -115,6 +124,16 @@ impl Run {
                 self.site.activate(activation)?;
                 self.site.timeline.pass(NOTICE_TIME);
                 self.site.service.state().stranger_requests.clear();
+                self.was_reserved = true;
+            }
+            Step::Unreserve(activation) => {
+                self.kinds = self.own_kinds();
+                self.site.edits.remove(&Setting::OwnNames);
+                self.site.activate(activation)?;
+            }
+            Step::AddOpenRoutes => {
+                self.site.edits.insert(Setting::OpenRoutes);
+                self.site.activate(Activation::Reload)?;
             }
             Step::Run(pick, action) => self.run_command(pick, action)?,
             Step::Interrupt(pick, action, events, trouble) => {
@@ -132,8 +151,38 @@ impl Run {
         }
         network.is_slow.store(false, Ordering::Relaxed);
         *network.next_fate.lock() = Fate::Delivered;
-        if self.site.edits.contains(&Setting::OwnNames) {
+        if self.was_reserved {
             self.check(!matches!(step, Step::Run(..)))?;
+            let mut present = self.site.machines.iter().filter(|machine| machine.is_present());
+            present.try_for_each(|machine| self.try_leaks(machine, &self.site.edits))?;
+        }
+        Ok(())
+    }
+
+    /// The names that surely have an own version.
+    fn own_kinds(&self) -> BTreeSet<Kind> {
+        let has_version = |state: &Published, kind| state.keys().any(|it| it.kind == kind);
+        let is_own = |kind: &Kind| self.states.iter().all(|state| has_version(state, *kind));
+        Kind::ALL.into_iter().filter(is_own).collect()
+    }
+
+    /// `edits` are the settings of that machine.
+    fn try_leaks(&self, machine: &Machine, edits: &BTreeSet<Setting>) -> Result<(), Violation> {
+        if !edits.contains(&Setting::OpenRoutes) {
+            return Ok(());
+        }
+        let is_reserved = edits.contains(&Setting::OwnNames);
+        for kind in self.own_kinds() {
+            let trying = machine.spawn(|node| leaks::try_all(node, kind, is_reserved));
+            let leaks = self.site.finish(trying).expect("an end");
+            let asked = self.site.service.state().stranger_requests.clone();
+            Invariant::NothingOwnLeaks.demand(
+                leaks.is_empty() && asked.is_empty(),
+                format_args!(
+                    "machine {} lets out {leaks:?}, and the service gets {asked:?}",
+                    machine.number
+                ),
+            )?;
         }
         Ok(())
     }
@@ -184,7 +233,10 @@ impl Run {
                 Action::Publish(..) => !self.may_be_leased,
                 Action::Remove(release) => self.states.iter().all(|it| it.contains_key(&release)),
                 Action::Slip(_, Slip::PurgeAll | Slip::PurgeFolder | Slip::PurgeKey) => true,
-                Action::Prune(_) | Action::ExportKept | Action::Slip(..) => false,
+                Action::Prune(_)
+                | Action::ExportKept
+                | Action::Slip(..)
+                | Action::PullOpenly(_) => false,
             },
             _ => false,
         };
@@ -251,8 +303,19 @@ impl Run {
             self.answers.push(answer.clone());
             ended.push((action, answer));
         }
+        Invariant::NothingOwnLeaks.demand(
+            !self.answers.contains(&Answer::Leaked),
+            format_args!("the open route shows an own build"),
+        )?;
+        let own_before = self.own_kinds();
         let before = std::mem::take(&mut self.states);
         self.states = after_all(&before, &ended);
+        let own_throughout = &own_before & &self.own_kinds();
+        let may_ask_service = |(action, _): &(Action, Answer)| matches!(action, Action::PullOpenly(release) if !own_throughout.contains(&release.kind));
+        if ended.iter().any(may_ask_service) {
+            timeline.rest();
+            self.site.service.state().stranger_requests.clear();
+        }
         Invariant::PublishedFilesStay.demand(
             !self.states.is_empty(),
             format_args!("no order of the commands gives these answers after {before:?}"),
@@ -309,10 +372,12 @@ impl Run {
         let failed = |error| Invariant::BackupServesKept.broken(error);
         let bundle = site.finish(exporting).expect("an end").map_err(failed)?;
         let mut machine = Machine::new(0, ROOMY_CACHE_BYTES);
-        let mirrors = MirrorSettings { edits: [Setting::PythonMirror].into(), ..site.mirrors() };
+        let edits = &site.edits - &[Setting::OwnNames].into();
+        let mirrors = MirrorSettings { edits: edits.clone(), ..site.mirrors() };
         machine.start(&site.timeline, mirrors)?;
         let importing = machine.spawn(|node| async move { node.publish(bundle.bytes).await });
         site.finish(importing).expect("an end").map_err(failed)?;
+        self.try_leaks(&machine, &edits)?;
         let view = self.look(&machine, state.keys().map(|release| release.kind).collect())?;
         Invariant::BackupServesKept
             .demand(view.shows(state), format_args!("the restored node has {view:?} of {state:?}"))
@@ -324,6 +389,7 @@ impl View {
         let published: BTreeSet<_> = state.clone().into_iter().collect();
         self.listed == published
             && self.served == published
+            && self.twins.iter().eq(published.iter().filter(|(it, _)| it.twin_path().is_some()))
             && self.kept_for_ever.iter().eq(state.keys())
             && self.errors.is_empty()
     }
@@ -347,16 +413,22 @@ async fn view_of(node: Arc<Node>, kinds: BTreeSet<Kind>) -> View {
         }
         let page = view.download(&node, kind.at_node(&release.page_path())).await;
         let files = Build::ALL.map(|build| (build, release.file(build)));
+        let build_of = |body: Vec<u8>| {
+            let sent = files.iter().find(|(_, file)| file.bytes == body);
+            (release, sent.expect("the bytes of a build").0)
+        };
+        if let Some(path) = release.twin_path() {
+            let body = view.download(&node, kind.at_node(&path)).await;
+            view.twins.extend(body.map(build_of));
+        }
         for (build, file) in &files {
             let digest = release.stated_digest(file);
             if memmem::find(page.as_deref().unwrap_or_default(), digest.as_bytes()).is_some() {
                 view.listed.insert((release, *build));
             }
             // The builds of a package have one path, so these downloads also make it hot.
-            if let Some(body) = view.download(&node, kind.at_node(&file.path)).await {
-                let sent = files.iter().find(|(_, other)| other.bytes == body);
-                view.served.insert((release, sent.expect("the bytes of a build").0));
-            }
+            let body = view.download(&node, kind.at_node(&file.path)).await;
+            view.served.extend(body.map(build_of));
         }
     }
     view
@@ -374,6 +446,10 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
         }
         Action::ExportKept => node.back_up(BTreeSet::new()).await.map(drop),
         Action::Slip(release, slip) => commit_slip(&node, release, slip).await,
+        Action::PullOpenly(release) => {
+            let leaks = leaks::pull_openly(&node, release).await;
+            return if leaks.is_empty() { Answer::Done } else { Answer::Leaked };
+        }
     };
     let Err(error) = result else { return Answer::Done };
     match error.downcast_ref() {

@@ -5,7 +5,7 @@ use super::Run;
 use crate::node::routes::NAME_LIFETIME;
 use crate::oracle::judge::{Invariant, Violation};
 use crate::oracle::observe::{client_view, pinned_view};
-use crate::oracle::wrong_answers::{judge_maintenance, judge_republished};
+use crate::oracle::wrong_answers::{judge_disguised_outage, judge_republished};
 use crate::scenario::{Pick, Reaction};
 use crate::world::catalog::{Repository, Version};
 use crate::world::service::{OutageAnswer, Rebuild};
@@ -33,10 +33,11 @@ impl Run {
         Ok(())
     }
 
-    /// Clients with a login stay away, because such a page revokes it.
-    pub(super) fn maintain_service(
+    /// Clients with a login stay away, because a maintenance page revokes it.
+    pub(super) fn disguise_outage(
         &mut self,
         pick: Pick,
+        answer: OutageAnswer,
         reaction: Reaction,
     ) -> Result<(), Violation> {
         let mut wanted = self.wanted();
@@ -50,10 +51,10 @@ impl Run {
         let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
         self.site.timeline.pass(2 * NAME_LIFETIME);
         let in_outage = view(self)?;
-        self.site.service.state().outage_answer = OutageAnswer::MaintenancePage;
+        self.site.service.state().outage_answer = answer;
         self.site.timeline.pass(2 * NAME_LIFETIME);
         self.react(reaction)?;
-        judge_maintenance(&in_outage, &view(self)?)?;
+        judge_disguised_outage(&in_outage, &view(self)?)?;
         self.site.timeline.pass(2 * NAME_LIFETIME);
         let mut service = self.site.service.state();
         service.outage_answer = OutageAnswer::Unavailable;

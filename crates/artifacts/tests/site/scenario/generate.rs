@@ -70,7 +70,7 @@ pub(crate) fn generate(seed: u64) -> Scenario {
 
 impl Generator {
     fn new(seed: u64) -> Self {
-        use Repository::{Gated, Image, Large, Model, Own, Package, Sibling};
+        use Repository::{Gated, Image, Large, Model, Own, Package, Sibling, Xet};
         use Variety::{EqualNames, OneLarge, UnequalSizes, Uniform};
         let mut random = Random::new(seed);
         let members = if random.one_in(2) { 1 } else { random.one_of(&CLUSTER_SIZES) };
@@ -86,7 +86,7 @@ impl Generator {
         let private = if setup.is_offline { Model } else { Gated };
         let choices: [&[Repository]; 10] = [
             &[Model],
-            &[Model],
+            &[Xet],
             &[Model, Sibling],
             &[private],
             &[Own],

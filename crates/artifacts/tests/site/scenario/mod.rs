@@ -130,6 +130,8 @@ pub(crate) enum Step {
     Republish(Version, Rebuild, Reaction),
     /// For a while, the service answers with a web page, and the clients of this member ask for the kept versions.
     Maintenance(Pick, Reaction),
+    /// The same with the hub's 402, and a soft purge.
+    UseUpAllowance(Pick),
     /// The hub revokes the guest's login, and the guest asks this member for the gated model.
     Revoke(Pick),
     /// The mirrors get another URL of the same service.

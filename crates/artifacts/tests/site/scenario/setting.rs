@@ -34,6 +34,8 @@ pub(crate) enum Setting {
     NoRoute,
     PythonMirror,
     OwnNames,
+    /// Each mirror has a second route to its origin, which more clients may read.
+    OpenRoutes,
     /// All versions of the package but its first, and the first own one.
     DenyVersions,
     /// Every version of the service is too young.

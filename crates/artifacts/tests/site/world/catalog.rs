@@ -20,7 +20,7 @@ const LARGE_FILE_BYTES: usize = 2_200_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Repository {
     Model,
-    /// A model with the same weights as [`Self::Model`].
+    /// A model with the same weights as [`Self::Model`], in a repository with Git's SHA-256.
     Sibling,
     /// A model that needs a login.
     Gated,
@@ -30,6 +30,8 @@ pub(crate) enum Repository {
     Own,
     Image,
     Package,
+    /// A model whose weights have only a Xet hash, and another kind of tag in each version.
+    Xet,
 }
 
 /// Versions 0 and 1 of a model or an image share their largest file.
@@ -68,7 +70,7 @@ static CONTENTS: LazyLock<BTreeMap<Version, Content>> = LazyLock::new(|| {
 });
 
 impl Repository {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Model,
         Self::Sibling,
         Self::Gated,
@@ -76,6 +78,7 @@ impl Repository {
         Self::Own,
         Self::Image,
         Self::Package,
+        Self::Xet,
     ];
 
     /// The repositories for which there are updates by `export --kept`.
@@ -95,6 +98,7 @@ impl Repository {
         match self {
             Self::Model => "org/model",
             Self::Sibling => "org/sibling",
+            Self::Xet => "org/xet",
             Self::Gated => "org/gated",
             Self::Large => "org/large",
             Self::Own => "team/own",
@@ -240,7 +244,8 @@ fn content(version: Version) -> Content {
             Content { revision, files: vec![file("tarball", path, [config, shared].concat())] }
         }
         _ => {
-            let revision = sha256(&config)[..40].to_owned();
+            let digits = if repository == Repository::Sibling { 64 } else { 40 };
+            let revision = sha256(&config)[..digits].to_owned();
             let files = [("config.json", config), ("weights", shared)].map(|(file_name, bytes)| {
                 file(file_name, format!("/{name}/resolve/{revision}/{file_name}"), bytes)
             });

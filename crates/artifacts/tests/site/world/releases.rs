@@ -104,6 +104,12 @@ impl Release {
         File { name: "file", path, bytes, digest }
     }
 
+    /// The path of the same bytes for a second platform. Only the team's second wheel has one.
+    pub(crate) fn twin_path(self) -> Option<String> {
+        let has_twin = self.kind == Kind::Wheel && self.number == 1;
+        has_twin.then(|| self.file(Build::First).path.replace("-any.", "-win_amd64."))
+    }
+
     /// The configuration of an image.
     pub(crate) fn config(self) -> File {
         let bytes = Bytes::from(json!({ "of": self.version() }).to_string());

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
 use super::catalog::{File, MANIFEST_TYPE, Repository, Version, integrity, sha256};
+use super::hub_formats;
 use super::releases::{Build, Kind, TEAM};
 use super::wall_clock::simulated;
 
@@ -74,12 +75,16 @@ pub(crate) enum OutageAnswer {
     Unavailable,
     /// A web page with status 200.
     MaintenancePage,
+    /// The hub's 402. The other services are unavailable.
+    NoAllowance,
 }
 
 impl OutageAnswer {
-    fn reply(self) -> Reply {
+    fn reply(self, is_hub: bool) -> Reply {
         match self {
-            Self::Unavailable => Reply::status(503),
+            // Without a time, the node would hold back the commands of later steps for an hour.
+            Self::NoAllowance if is_hub => Reply::status(402).with("retry-after: 1"),
+            Self::Unavailable | Self::NoAllowance => Reply::status(503),
             Self::MaintenancePage => {
                 Reply::ok("<html>Back soon</html>").with("content-type: text/html; charset=utf-8")
             }
@@ -114,6 +119,10 @@ pub(crate) struct ServiceState {
     pub(crate) withdrawn: BTreeSet<Version>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
     pub(crate) link_query: &'static str,
+    /// Whether the package needs a login.
+    pub(crate) is_package_private: bool,
+    /// The status with which the guest is refused the package.
+    pub(crate) package_refusal: Option<u16>,
     /// The login that downloads of tarballs need.
     pub(crate) tarball_login: Option<&'static str>,
     pub(crate) is_guest_revoked: bool,
@@ -121,7 +130,7 @@ pub(crate) struct ServiceState {
     pub(crate) guest_refusals: usize,
     /// How often it was asked for the name of the own model.
     pub(crate) own_name_requests: usize,
-    /// The paths with a name of the team for which it was asked.
+    /// The paths with a name of the team for which it was asked, and those of all uploads.
     pub(crate) stranger_requests: Vec<String>,
 }
 
@@ -177,7 +186,7 @@ impl ServiceState {
 
     fn answer(&mut self, asked: &Asked) -> Reply {
         let path = asked.target.split('?').next().unwrap_or_default().to_ascii_lowercase();
-        if path.contains(&format!("/{TEAM}")) {
+        if path.contains(&format!("/{TEAM}")) || matches!(&*asked.method, "PUT" | "POST") {
             self.stranger_requests.push(path.clone());
             return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
         }
@@ -186,8 +195,9 @@ impl ServiceState {
         });
         self.own_name_requests += usize::from(matches!(found, Some((Repository::Own, _))));
         let is_withdrawn = self.withdrawn.iter().any(|version| path.contains(version.revision()));
+        let is_hub = found.is_some_and(|(repository, _)| repository.kind() == "huggingface");
         let reply = match found {
-            _ if self.is_down && !is_withdrawn => Some(self.outage_answer.reply()),
+            _ if self.is_down && !is_withdrawn => Some(self.outage_answer.reply(is_hub)),
             None => None,
             Some((Repository::Own, rest)) => Some(namesake(rest)),
             Some((Repository::Image, rest)) => self.registry(asked, rest),
@@ -248,7 +258,9 @@ impl ServiceState {
             "resolve" => {
                 let name = segments.next()?;
                 let file = version.files().iter().find(|file| file.name == name)?;
-                Some(self.download(asked, file).with(format!("x-repo-commit: {commit}")))
+                let headers = hub_formats::headers(version, &self.present_build(file));
+                let reply = headers.into_iter().fold(self.untagged(asked, file), Reply::with);
+                Some(reply.with(format!("x-repo-commit: {commit}")))
             }
             _ => None,
         }
@@ -267,6 +279,11 @@ impl ServiceState {
 
     fn npm(&self, asked: &Asked, rest: &str) -> Option<Reply> {
         let package = Repository::Package;
+        match (asked.field("authorization"), self.package_refusal) {
+            (None, _) if self.is_package_private => return Some(Reply::status(401)),
+            (Some(GUEST_LOGIN), Some(status)) => return Some(Reply::status(status)),
+            _ => {}
+        }
         if !rest.is_empty() {
             if self.tarball_login.is_some_and(|login| asked.field("authorization") != Some(login)) {
                 return Some(Reply::status(401));
@@ -304,7 +321,11 @@ impl ServiceState {
     }
 
     fn download(&self, asked: &Asked, file: &File) -> Reply {
-        let reply = download(asked, &self.present_build(file));
+        self.untagged(asked, file).with(format!("etag: \"{}\"", self.present_build(file).digest))
+    }
+
+    fn untagged(&self, asked: &Asked, file: &File) -> Reply {
+        let reply = ranged(asked, &self.present_build(file));
         match self.rebuild_of(file) {
             Some(Rebuild::MediaType | Rebuild::Both) => {
                 reply.with("content-type: application/gzip")
@@ -352,14 +373,10 @@ fn list_page(asked: &Asked, version: Version) -> Option<Reply> {
     let (first_page, cursor) = asked.target.split_once("&cursor=").unwrap_or((&asked.target, "0"));
     let index: usize = cursor.parse().ok()?;
     let file = version.files().get(index)?;
-    let size = file.bytes.len();
     let is_masked =
         version.repository == Repository::Gated && asked.field("authorization").is_none();
     let digest = if is_masked { "*".repeat(64) } else { file.digest.clone() };
-    let lfs = json!({ "oid": digest, "size": size });
-    let page = document(
-        &json!([{ "type": "file", "oid": file.digest[..40], "size": size, "path": file.name, "lfs": lfs }]),
-    );
+    let page = document(&json!([hub_formats::entry(version, file, &digest)]));
     let next = index + 1;
     let link =
         format!("link: <http://{}{first_page}&cursor={next}>; rel=\"next\"", asked.field("host")?);
@@ -371,7 +388,10 @@ fn document(value: &Value) -> Reply {
 }
 
 pub(crate) fn download(asked: &Asked, file: &File) -> Reply {
+    ranged(asked, file).with(format!("etag: \"{}\"", file.digest))
+}
+
+fn ranged(asked: &Asked, file: &File) -> Reply {
     Reply::ranged(asked.field("range"), file.bytes.len(), |part| file.bytes.slice(part))
         .with("accept-ranges: bytes")
-        .with(format!("etag: \"{}\"", file.digest))
 }

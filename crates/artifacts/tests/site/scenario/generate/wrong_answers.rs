@@ -1,4 +1,4 @@
-//! A service that republishes a kept file, or answers with a maintenance page.
+//! A service that republishes a kept file, or answers with a maintenance page or a 402.
 use super::{Generator, is_public};
 use crate::scenario::{Command, HoldTime, Reaction, Step, Target};
 use crate::world::catalog::Repository;
@@ -29,5 +29,9 @@ impl Generator {
             Step::Republish(version, self.random.one_of(&Rebuild::ALL), reaction)
         };
         steps.insert(place, step);
+        if is_public(version) && version.repository.kind() == "huggingface" && self.random.one_in(2)
+        {
+            steps.insert(place, Step::UseUpAllowance(pick));
+        }
     }
 }
