@@ -16,7 +16,7 @@ use crate::scenario::{Activation, CatchUp, Command, HoldTime, Pick, Setup};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
 use crate::world::service::{GUEST_LOGIN, LateAnswer, OPERATOR_LOGIN};
-use crate::{offline_site, search_with};
+use crate::{ONE_TEST, offline_site, search_with};
 
 const PACKAGE: Repository = Repository::Package;
 
@@ -53,10 +53,22 @@ struct Run {
 
 #[test]
 fn a_refused_login_stays_out_in_the_scenarios_of_seeds() {
-    search_with(rounds(6, 60), |seed| {
+    search_with(rounds(4, 60), |seed| {
         let (setup, steps) = generate(seed);
         run(setup, &steps)
     });
+}
+
+#[test]
+fn a_member_that_has_missed_the_refusal_drops_the_logins_page() {
+    let _alone = ONE_TEST.lock();
+    let install = Step::Install(0, PACKAGE.version(0));
+    // One of them owns the page.
+    for absent in 0..3 {
+        let steps =
+            [install, Step::Kill(absent), Step::Refuse(0, 403), Step::Return(CatchUp::ByLog)];
+        assert_eq!(run(Setup { is_offline: false, ..offline_site(3) }, &steps), Ok(()));
+    }
 }
 
 fn generate(seed: u64) -> (Setup, Vec<Step>) {

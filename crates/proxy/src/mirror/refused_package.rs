@@ -91,8 +91,11 @@ impl RefusedPackage<'_> {
             let folder = format!("{root}{folder}");
             prefixes.retain(|prefix| !prefix.starts_with(&folder));
             prefixes.insert(folder);
-            // The folder also has the documents of single versions.
-            ends.extend(pages.iter().flat_map(|page| reader.key_suffixes(page, MirrorStep::Whole)));
+        }
+        // An absent member may have the pages. Their ends are also those of the documents of single versions in the folder.
+        for page in &pages {
+            prefixes.insert(format!("{}#", page.located.target.key));
+            ends.extend(reader.key_suffixes(page, MirrorStep::Whole));
         }
         if !prefixes.is_empty() {
             cache
