@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use straightway_mirrors::record::parse_bounded;
-use straightway_mirrors::{ArtifactName, HubRequest};
+use straightway_mirrors::{ArtifactName, Family, HubRequest};
 
 /// Maximum size of a model configuration file that is read.
 pub(crate) const MAX_CONFIGURATION_BYTES: u64 = 8 << 20;
@@ -57,7 +57,7 @@ impl ModelDependency {
 /// Whether `file` is a model configuration file, such as `config.json`, that may refer to other repositories. The file's folder is ignored.
 pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
     let name = file_name(file);
-    artifact.kind.is_hub()
+    artifact.kind.family() == Family::Hub
         && !artifact.repository.starts_with("datasets/")
         && name != "generation_config.json"
         && (matches!(name, "config.json" | "modules.json") || name.ends_with("_config.json"))

@@ -2,7 +2,7 @@
 //! date.
 use std::collections::BTreeSet;
 
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Family, Preset};
 
 use crate::effects::Effects;
 use crate::error::LedgerError;
@@ -97,14 +97,14 @@ impl Catalog {
     ) -> impl Iterator<Item = &'a TagEntry> + use<'a> {
         let repository = tag.0.clone();
         let is_own_name = self.is_own_name(&repository);
-        let has_blobs = repository.mirror.preset().is_none_or(Preset::has_blobs);
+        let has_movable_tags = repository.mirror.family().is_none_or(Family::has_movable_tags);
         let entries =
             self.state.content.tags.get(tag).into_iter().flat_map(TagHistory::newest_first);
         let visible_entries = entries.filter(move |entry| {
             !is_own_name
                 || self.item(&repository.version(entry.version.clone())).is_some_and(Item::is_own)
         });
-        visible_entries.take(if is_own_name && has_blobs { 1 } else { usize::MAX })
+        visible_entries.take(if is_own_name && has_movable_tags { 1 } else { usize::MAX })
     }
 
     /// Returns the tags that currently point to the version `id`.

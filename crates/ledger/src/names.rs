@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Family, Preset};
 
 /// A reference-counted string. Clones are cheap, which matters because every index repeats keys and names.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,6 +88,16 @@ impl MirrorId {
     /// Returns the mirror's preset, or `None` if this release does not know the mirror's kind.
     pub fn preset(&self) -> Option<&'static dyn Preset> {
         straightway_mirrors::find_preset(&self.kind)
+    }
+
+    /// False for packages, whose tags lead to their highest version whatever a command does.
+    pub(crate) fn has_movable_tags(&self) -> bool {
+        self.family().is_some_and(Family::has_movable_tags)
+    }
+
+    /// The family of [`Self::preset`].
+    pub fn family(&self) -> Option<Family> {
+        self.preset().map(Preset::family)
     }
 }
 

@@ -44,7 +44,7 @@ struct OpenObject {
 
 impl Audit {
     /// Whether clients `POST` an audit to this path.
-    pub fn is_at(path: &str) -> bool {
+    pub(crate) fn is_at(path: &str) -> bool {
         path.contains(FOLDER)
     }
 

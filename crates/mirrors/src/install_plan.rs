@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 
+use crate::audit::Audit;
 use crate::index_table::{IndexFormat, IndexTable};
-use crate::preset::percent_decode;
-use crate::presets::npm::{ACCEPT_FULL, is_package, parse_tarball_path, tarball_name};
+use crate::install_item::{InstallItem, Part};
+use crate::preset::{InstallRules, percent_decode};
+use crate::presets::npm::{ACCEPT_FULL, Npm, is_package, parse_tarball_path, tarball_name};
 use crate::presets::npm_table::{ChosenVersion, PACKAGE_DOCUMENT, choose_version};
 
 /// How many guesses the client must have asked for before any is fetched.
@@ -37,19 +39,6 @@ const PLATFORM_WORDS: [&str; 15] = [
     "win32",
     "windows",
 ];
-
-/// Something that an npm client downloads.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct InstallItem {
-    package: String,
-    part: Part,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Part {
-    Document { accept: &'static str },
-    Tarball { version: String },
-}
 
 /// An item that the node should get now.
 #[derive(Debug, Hash)]
@@ -100,50 +89,42 @@ struct Window {
     spent: usize,
 }
 
-impl InstallItem {
-    /// The item at a path below the mirror, if that is a package's document or a tarball at its usual place.
-    pub fn at(path: &str, accept: &'static str) -> Option<Self> {
+impl InstallRules for Npm {
+    fn item_at(&self, path: &str, accept: &'static str) -> Option<InstallItem> {
         let path = percent_decode(path);
         match parse_tarball_path(&path) {
             Some((package, version)) => {
-                Self::tarball(&package, &version).filter(|item| item.path() == path)
+                tarball_item(&package, &version).filter(|item| item.path() == path)
             }
-            None => Self::document(&path, accept),
+            None => document_item(&path, accept),
         }
     }
 
-    /// The path below the mirror, as npm spells it.
-    pub fn path(&self) -> String {
-        match &self.part {
-            Part::Document { .. } => self.package.replace('/', "%2f"),
-            Part::Tarball { version } => {
-                format!("{}/-/{}", self.package, tarball_name(&self.package, version))
-            }
-        }
+    fn is_audit(&self, path: &str) -> bool {
+        Audit::is_at(path)
     }
+}
 
-    /// The `Accept` value of a document. `None` for a tarball.
-    pub fn accept(&self) -> Option<&'static str> {
-        match self.part {
-            Part::Document { accept } => Some(accept),
-            Part::Tarball { .. } => None,
-        }
-    }
+fn document_item(package: &str, accept: &'static str) -> Option<InstallItem> {
+    new_item(package, Part::Document { accept })
+}
 
-    fn document(package: &str, accept: &'static str) -> Option<Self> {
-        Self::new(package, Part::Document { accept })
-    }
+fn tarball_item(package: &str, version: &str) -> Option<InstallItem> {
+    let is_version =
+        version.starts_with(|first: char| first.is_ascii_digit()) && is_word(version, b"-.+");
+    new_item(package, Part::Tarball { version: is_version.then(|| version.to_owned())? })
+}
 
-    fn tarball(package: &str, version: &str) -> Option<Self> {
-        let is_version =
-            version.starts_with(|first: char| first.is_ascii_digit()) && is_word(version, b"-.+");
-        Self::new(package, Part::Tarball { version: is_version.then(|| version.to_owned())? })
-    }
-
-    fn new(package: &str, part: Part) -> Option<Self> {
-        (is_package(package) && is_word(package, b"-._@/"))
-            .then(|| Self { package: package.to_owned(), part })
-    }
+fn new_item(package: &str, part: Part) -> Option<InstallItem> {
+    let path = match &part {
+        Part::Document { .. } => package.replace('/', "%2f"),
+        Part::Tarball { version } => format!("{package}/-/{}", tarball_name(package, version)),
+    };
+    (is_package(package) && is_word(package, b"-._@/")).then(|| InstallItem {
+        package: package.to_owned(),
+        part,
+        path,
+    })
 }
 
 impl Guess {
@@ -170,7 +151,7 @@ impl InstallPlan {
     pub fn note_request(&mut self, item: &InstallItem) {
         if let Part::Tarball { version } = &item.part
             && let Some(accept) = self.resolved.get(&self.hasher.hash_one(&item.package))
-            && let Some(document) = InstallItem::document(&item.package, accept)
+            && let Some(document) = document_item(&item.package, accept)
         {
             self.shows_versions = true;
             if self.state(item).is_some_and(|state| !state.is_guessed) {
@@ -219,9 +200,7 @@ impl InstallPlan {
             .iter()
             .filter(|(package, _)| platform.contains('-') && package.ends_with(&platform))
         {
-            for tarball in
-                versions.iter().filter_map(|version| InstallItem::tarball(package, version))
-            {
+            for tarball in versions.iter().filter_map(|version| tarball_item(package, version)) {
                 self.add(Guess::of(tarball));
             }
         }
@@ -284,7 +263,7 @@ impl InstallPlan {
         for (name, specifier) in &chosen.dependencies {
             if !chosen.optional_dependencies.contains_key(name)
                 && let Some((package, range)) = registry_dependency(name, specifier)
-                && let Some(document) = InstallItem::document(package, accept)
+                && let Some(document) = document_item(package, accept)
             {
                 self.add(Guess {
                     wanted: Some(range.to_owned()),
@@ -297,7 +276,7 @@ impl InstallPlan {
         // would be costly.
         for (name, specifier) in chosen.optional_dependencies.iter().filter(|_| is_certain) {
             if let Some((package, _)) = registry_dependency(name, specifier)
-                && let Some(document) = InstallItem::document(package, ACCEPT_FULL)
+                && let Some(document) = document_item(package, ACCEPT_FULL)
             {
                 self.add(Guess::of(document));
             }
@@ -372,7 +351,7 @@ impl Window {
 fn portable_tarball(package: &str, version: &str) -> Option<InstallItem> {
     let is_portable =
         !package.split(['-', '/', '.', '_']).any(|word| PLATFORM_WORDS.contains(&word));
-    InstallItem::tarball(package, version).filter(|_| is_portable)
+    tarball_item(package, version).filter(|_| is_portable)
 }
 
 /// The package and the range or tag of a dependency. `None` if it comes from Git, a URL or a folder.

@@ -1,4 +1,4 @@
-//! The artifact kinds, and whether each is structured as a model, an image or a package.
+//! [`RecordKind`]: the names under which records are stored.
 use std::iter::once;
 
 use serde::{Deserialize, Serialize};
@@ -17,18 +17,6 @@ pub enum RecordKind {
     Npm,
 }
 
-/// The structure of an artifact version. Code shared between mirror kinds branches on the shape instead of the kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ArtifactShape {
-    /// A commit of a Hugging Face repository, described by a listing of its files and folders.
-    Model,
-    /// OCI manifests that refer to blobs by digest. Bundles carry the manifests unchanged, and the artifact record is derived from them.
-    Image,
-    /// A release of a PyPI or npm package. It consists of files, such as wheels or a tarball, that clients find through the package's
-    /// [index page](crate::record::PackagePage).
-    Package,
-}
-
 /// How help and messages show the names that begin with one prefix.
 #[derive(Clone, Copy)]
 struct NameSyntax {
@@ -37,15 +25,14 @@ struct NameSyntax {
     version: &'static str,
 }
 
-/// Generates `ALL`, `of`, `name`, `shape` and `syntax` from one table. The generated `match` is exhaustive, so a kind missing from the
+/// Generates `ALL`, `of`, `name` and `syntax` from one table. The generated `match` is exhaustive, so a kind missing from the
 /// table is a compile error.
 macro_rules! kinds {
-    ($($kind:ident => ($name:literal, $shape:ident, $repository:literal, $version:literal),)*) => {
+    ($($kind:ident => ($name:literal,  $repository:literal, $version:literal),)*) => {
         /// Every kind.
         pub const ALL: &[Self] = &[$(Self::$kind),*];
 
-        /// Returns the kind for a preset name such as `"pypi"`, or `None` if the node records no versions for that preset.
-        #[inline]
+        /// Parses a [name](Self::name) such as `"pypi"`.
         pub fn of(preset: &str) -> Option<Self> {
             match preset {
                 $($name => Some(Self::$kind),)*
@@ -60,14 +47,6 @@ macro_rules! kinds {
             }
         }
 
-        /// Returns whether artifacts of this kind are structured as models, images or packages.
-        #[inline]
-        pub fn shape(self) -> ArtifactShape {
-            match self {
-                $(Self::$kind => ArtifactShape::$shape,)*
-            }
-        }
-
         fn syntax(self) -> NameSyntax {
             match self {
                 $(Self::$kind => NameSyntax { prefix: $name, repository: $repository, version: $version },)*
@@ -78,10 +57,10 @@ macro_rules! kinds {
 
 impl RecordKind {
     kinds! {
-        HuggingFace => ("huggingface", Model, "ORG/MODEL", "[@REVISION]"),
-        Docker => ("docker", Image, "IMAGE", "[:TAG|@DIGEST]"),
-        PyPi => ("pypi", Package, "PROJECT", "[@VERSION]"),
-        Npm => ("npm", Package, "PACKAGE", "[@VERSION]"),
+        HuggingFace => ("huggingface", "ORG/MODEL", "[@REVISION]"),
+        Docker => ("docker", "IMAGE", "[:TAG|@DIGEST]"),
+        PyPi => ("pypi", "PROJECT", "[@VERSION]"),
+        Npm => ("npm", "PACKAGE", "[@VERSION]"),
     }
 
     /// Lists the prefixes of all kinds for a message, as in `pypi: and npm:`.

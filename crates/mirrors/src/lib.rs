@@ -8,7 +8,7 @@
 //!                                                                            +--> Preset::lookups --> what the index says about a file
 //! ```
 //! A preset holds the rules for mirroring one kind of service. To add one, create a file in `presets/` and an entry in [`PRESETS`]. Most
-//! presets need only [`Preset::about`], [`Preset::client_setup`] and [`Preset::classify`].
+//! presets need only [`Preset::about`], [`Preset::family`], [`Preset::client_setup`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
 mod account;
@@ -21,6 +21,7 @@ mod entry;
 mod hub;
 mod hub_path;
 mod index_table;
+mod install_item;
 mod install_plan;
 mod kind;
 mod lfs;
@@ -52,12 +53,16 @@ pub use hub::{
 };
 pub use hub_path::is_commit;
 pub use index_table::{IndexFormat, IndexReader, IndexTable};
-pub use install_plan::{Guess, InstallItem, InstallPlan};
+pub use install_item::InstallItem;
+pub use install_plan::{Guess, InstallPlan};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use lookup::{IndexEntry, IndexLookup, Search};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::{ArtifactName, NameError};
-pub use preset::{Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService};
+pub use preset::{
+    Client, Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation,
+    UpstreamService,
+};
 pub use presets::npm_table::ChosenVersion;
 pub use presets::{PRESETS, find_preset};
 pub use project_page::ProjectFile;

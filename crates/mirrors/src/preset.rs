@@ -1,14 +1,17 @@
 //! [`Preset`]: all that the node knows about one kind of service.
+mod family;
+
 use std::fmt;
 
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
+pub use self::family::{Family, InstallRules, PackageKind};
 use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;
-use crate::kind::{ArtifactShape, RecordKind};
+use crate::kind::RecordKind;
 use crate::lookup::{IndexLookup, Search};
 use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
@@ -107,19 +110,22 @@ pub struct Client<'a> {
     pub node: &'a str,
 }
 
-impl ArtifactShape {
-    /// Returns the artifact structure for a preset, or `None` if the node does not record versions for that preset.
-    // Generic and inlined so that the result is a compile-time constant in each preset's methods, which run on cache hits.
-    #[inline]
-    pub fn of(preset: &(impl Preset + ?Sized)) -> Option<Self> {
-        RecordKind::of(preset.about().name).map(RecordKind::shape)
-    }
-}
-
 /// The rules for mirroring one kind of upstream service, such as PyPI. All paths are percent-encoded.
 pub trait Preset: fmt::Debug + Sync {
     /// Returns the preset's static properties.
     fn about(&self) -> &'static PresetInfo;
+
+    /// Returns whether the service is a hub, a registry of images, or which kind of package it has.
+    fn family(&self) -> Family;
+
+    /// The name under which the node stores records of this service's versions. `None` if it makes none.
+    fn record_kind(&self) -> Option<RecordKind> {
+        match self.family() {
+            Family::Hub => Some(RecordKind::HuggingFace),
+            Family::Image => Some(RecordKind::Docker),
+            Family::Package(kind) => kind.stored_kind(),
+        }
+    }
 
     /// Returns the settings that make clients use the mirror at `url`, which has no trailing slash.
     fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup;
@@ -328,29 +334,6 @@ pub trait Preset: fmt::Debug + Sync {
         Vec::new()
     }
 
-    /// Whether an [`InstallPlan`](crate::InstallPlan) can tell what the service's clients will ask for.
-    fn has_install_plans(&self) -> bool {
-        false
-    }
-
-    /// Whether the service is a model hub, with lists of files, Xet and Git LFS.
-    fn is_hub(&self) -> bool {
-        ArtifactShape::of(self) == Some(ArtifactShape::Model)
-    }
-
-    /// Whether files are stored by digest as [blobs](crate::StorageForm::Blob), so that repositories share them. True for models and images.
-    fn has_blobs(&self) -> bool {
-        match ArtifactShape::of(self) {
-            Some(ArtifactShape::Model | ArtifactShape::Image) => true,
-            Some(ArtifactShape::Package) | None => false,
-        }
-    }
-
-    /// Whether the service has one index page per package that links to its files. True for the `pypi` and `npm` presets.
-    fn has_index_pages(&self) -> bool {
-        ArtifactShape::of(self) == Some(ArtifactShape::Package)
-    }
-
     /// Maps the path of a repository's metadata to the path of its files, such as `api/models/OWNER/NAME` to `OWNER/NAME/`. The access
     /// rules for the files then also protect the metadata. Returns `None` if no mapping is needed.
     fn described_path(&self, _path: &str) -> Option<String> {
@@ -368,9 +351,9 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Whether a name such as `CHANNEL/PACKAGE` begins with folders of the origin, which a path on another host need not have.
-    fn has_channels(&self) -> bool {
-        false
+    /// Splits a name such as `CHANNEL/PACKAGE` after the folders of the origin, which a path on another host need not have.
+    fn split_channel<'a>(&self, _name: &'a str) -> Option<(&'a str, &'a str)> {
+        None
     }
 
     /// Creates a search for the entry of the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it

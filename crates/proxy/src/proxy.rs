@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_mirrors::record::RecordKind;
-use straightway_mirrors::{Preset, ReadOnlyPost};
+use straightway_mirrors::{Family, ReadOnlyPost};
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -290,7 +290,7 @@ impl Proxy {
             let path = request.original.path_and_query.path();
             let post = request.route.read_only_post(&request.method, path);
             if let Some(ReadOnlyPost::LfsBatch(repository)) = post
-                && request.preset().is_some_and(Preset::is_hub)
+                && request.family() == Some(Family::Hub)
             {
                 match lfs::answer_batch(&self.mirrors, request, repository, body).boxed().await {
                     Ok(response) => return Ok(response),

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use straightway_ledger::{Item, Text};
 use straightway_mirrors::bundle::BundleBlob;
-use straightway_mirrors::record::{ArtifactShape, RecordedFile};
-use straightway_mirrors::{Algorithm, Hasher};
+use straightway_mirrors::record::RecordedFile;
+use straightway_mirrors::{Algorithm, Family, Hasher};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BodyHasher, EntrySelector, HolderCall, HolderClient, TransferError, TransferMirror,
@@ -38,7 +38,7 @@ impl Conflicts {
     ) -> Self {
         let mut conflicts = Self::default();
         for (position, artifact @ (site, record)) in artifacts.iter().enumerate() {
-            let is_package = record.kind.shape() == ArtifactShape::Package;
+            let is_package = record.kind.family().is_package();
             for (file, differs) in compare_with_records(keeps, artifact) {
                 let Some(hex) = file.blob.clone() else { continue };
                 let path = record.path_of(file);
@@ -101,7 +101,7 @@ fn compare_with_records<'a>(
     (site, record): &'a RecordWithMirror,
 ) -> Vec<(&'a RecordedFile, Option<bool>)> {
     // Each URL of an image contains its digest.
-    if record.kind.shape() == ArtifactShape::Image {
+    if record.kind.family() == Family::Image {
         return Vec::new();
     }
     let id = repository_of(site, record).version(record.version.as_str());

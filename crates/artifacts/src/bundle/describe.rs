@@ -8,9 +8,9 @@ use straightway_mirrors::bundle::{
     AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutPart, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
 use straightway_mirrors::record::{
-    ArtifactRecord, ArtifactShape, PageExcerpt, RecordKind, RecordedFile, StoredPage, choose_pages,
+    ArtifactRecord, PageExcerpt, RecordKind, RecordedFile, StoredPage, choose_pages,
 };
-use straightway_mirrors::{Algorithm, Digest};
+use straightway_mirrors::{Algorithm, Digest, Family};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
     BundleOperator, EntrySelector, FoundBody, HolderCall, HolderClient, TransferError,
@@ -67,11 +67,11 @@ impl ArtifactReader {
         artifact: &Artifact,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let (site, record) = self.begin_record(artifact)?;
-        match record.kind.shape() {
-            ArtifactShape::Model | ArtifactShape::Package => {
+        match record.kind.family() {
+            Family::Hub | Family::Package(_) => {
                 Ok(self.build_file_records(&site, record, artifact, false).await?.0)
             }
-            ArtifactShape::Image => {
+            Family::Image => {
                 let mut layout = LayoutWriter::default();
                 self.add_image(&site, &record, artifact, &mut layout).await?;
                 Ok(layout.finish()?.artifacts)
@@ -100,11 +100,11 @@ impl ArtifactReader {
         record.tags.extend(artifact.fallback_for.iter().cloned());
         record.locks.clone_from(&artifact.locks);
         record.add_aliases(artifact.aliases.iter().cloned());
-        let (records, sources) = match record.kind.shape() {
-            ArtifactShape::Model | ArtifactShape::Package => {
+        let (records, sources) = match record.kind.family() {
+            Family::Hub | Family::Package(_) => {
                 self.build_file_records(&site, record, artifact, true).await?
             }
-            ArtifactShape::Image => {
+            Family::Image => {
                 (Vec::new(), self.add_image(&site, &record, artifact, &mut layout).await?)
             }
         };
@@ -141,7 +141,7 @@ impl ArtifactReader {
         let preset_info = artifact.name.kind.about();
         let path = &artifact.route.settings.path;
         let kind =
-            RecordKind::of(preset_info.name).ok_or(TransferError::NoMirror(preset_info.name))?;
+            artifact.name.kind.record_kind().ok_or(TransferError::NoMirror(preset_info.name))?;
         let route_operator = BundleOperator {
             route: Some(artifact.route.name().to_string()),
             ..self.operator.clone()
@@ -171,7 +171,7 @@ impl ArtifactReader {
         include_blobs: bool,
     ) -> Result<(Vec<ArtifactRecord>, BlobSources), TransferError> {
         let rules = record.kind.rules();
-        let is_package = record.kind.shape() == ArtifactShape::Package;
+        let is_package = record.kind.family().is_package();
         // A package's record lists only stored files. A model's record also lists missing files.
         let listed: Vec<_> =
             artifact.files.iter().filter(|file| file.missing.is_none() || !is_package).collect();
@@ -216,7 +216,7 @@ impl ArtifactReader {
     ) -> Result<Vec<StoredPage>, TransferError> {
         let paths: BTreeSet<_> =
             artifact.documents.iter().map(|document| document.path.clone()).collect();
-        if artifact.name.kind.has_index_pages()
+        if artifact.name.kind.family().is_package()
             && let Some(pages) = self.read_if_all_anonymous(site, artifact, &paths).await
         {
             return Ok(pages);
@@ -233,7 +233,7 @@ impl ArtifactReader {
                 {
                     // Ignore the error for a model. The member that stores the page may be unreachable, and clients can download a model
                     // without its metadata pages.
-                    Err(_) if artifact.name.kind.is_hub() => None,
+                    Err(_) if artifact.name.kind.family() == Family::Hub => None,
                     body => body?,
                 };
                 if body.is_none() {
@@ -458,8 +458,8 @@ async fn read_page(
     body: Option<FoundBody>,
     max_bytes: u64,
 ) -> Option<Vec<u8>> {
-    let kind = RecordKind::of(artifact.name.kind.about().name)?;
-    if kind.shape() != ArtifactShape::Package {
+    let kind = artifact.name.kind.record_kind()?;
+    if !kind.family().is_package() {
         return collect(body, max_bytes).await;
     }
     let names: BTreeSet<_> =

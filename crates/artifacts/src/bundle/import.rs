@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{Item, Text};
-use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
@@ -240,7 +239,7 @@ impl OpenBundle<'_> {
             let is_offered =
                 |name: &str| record.files.iter().any(|it| it.name == name && !it.is_withdrawn);
             let item = ledger.item(&repository.version(record.version.as_str()));
-            let item = item.filter(|_| record.kind.shape() == ArtifactShape::Package);
+            let item = item.filter(|_| record.kind.family().is_package());
             let mut earlier_files =
                 item.into_iter().flat_map(Item::records).flat_map(|it| it.files);
             if earlier_files.any(|file| file.is_withdrawn && is_offered(&file.name)) {
@@ -269,7 +268,7 @@ pub(super) fn find_sites(
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();
-        let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
+        let joins_other_index = record.kind.family().is_package()
             && record.index.is_none()
             && route.settings.path != path;
         if record.is_extra && joins_other_index && operator.route.is_none() {

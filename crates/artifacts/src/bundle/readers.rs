@@ -8,8 +8,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use straightway_ledger::{File, HoldOwner, Item};
 use straightway_mirrors::record::{
-    ArtifactRecord, ArtifactShape, Audience, FileReaders, PageExcerpt, RecordKind, RecordReason,
-    RecordedFile,
+    ArtifactRecord, Audience, FileReaders, PageExcerpt, RecordKind, RecordReason, RecordedFile,
 };
 use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::transfer::{
@@ -86,7 +85,7 @@ pub(super) fn proof_at(
     kind: RecordKind,
     path: &str,
 ) -> Result<ProxyRequest, TransferError> {
-    let is_package = kind.shape() == ArtifactShape::Package;
+    let is_package = kind.family().is_package();
     site.request(path, &if is_package { EntrySelector::Any } else { EntrySelector::Name })
 }
 
@@ -105,9 +104,8 @@ fn is_surely_imported(
     file: &RecordedFile,
     bundle: &HoldOwner,
 ) -> bool {
-    let is_only_file = record.kind.shape() == ArtifactShape::Package
-        && record.files.len() == 1
-        && item.records().count() == 1;
+    let is_only_file =
+        record.kind.family().is_package() && record.files.len() == 1 && item.records().count() == 1;
     is_only_file && item.reason() == RecordReason::Imported
         || file.blob.is_some() && item.holds().any(|hold| hold.owner == *bundle)
 }

@@ -2,7 +2,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use straightway_ledger::{HistoryAction, ItemId, Ledger, RepositoryId};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
+use straightway_mirrors::Family;
+use straightway_mirrors::record::ArtifactRecord;
 
 pub(super) struct PastRemovals<'a> {
     /// Maps the lower-case name of each version that `rm` or `prune` has touched to the tags that it lost. Both may have come back since.
@@ -54,6 +55,6 @@ impl<'a> PastRemovals<'a> {
 
 /// The name by which commands take a branch or tag of `record`.
 pub(super) fn tagged_name(record: &ArtifactRecord, tag: &str) -> String {
-    let separator = if record.kind.shape() == ArtifactShape::Image { ':' } else { '@' };
+    let separator = if record.kind.family() == Family::Image { ':' } else { '@' };
     format!("{}:{}{separator}{tag}", record.kind.name(), record.repository)
 }

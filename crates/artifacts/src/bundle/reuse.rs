@@ -2,9 +2,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::{EarlierFile, ReusedBlob};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind};
+use straightway_mirrors::{Digest, Family};
 use straightway_proxy::Proxy;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
@@ -36,15 +36,13 @@ pub(super) fn site_for(
     kind: RecordKind,
     path: Option<&str>,
 ) -> Result<TransferMirror, TransferError> {
-    let default_path =
-        straightway_mirrors::find_preset(kind.name()).map(|preset| preset.about().path);
-    proxy.select_mirror(operator, kind, path.or(default_path))
+    proxy.select_mirror(operator, kind, path.or(Some(kind.preset().about().path)))
 }
 
 /// Returns an image's repository name in the mirror's canonical form. Bundles from other tools may include the registry host or omit
 /// `library/`.
 pub(crate) fn image_name(site: &TransferMirror, record: &ArtifactRecord) -> Option<String> {
-    let file = record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image)?;
+    let file = record.files.first().filter(|_| record.kind.family() == Family::Image)?;
     KeepablePath::relative_to(site.route(), &record.path_of(file))?.repository()
 }
 

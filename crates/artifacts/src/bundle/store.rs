@@ -7,9 +7,9 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
-use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::{BundleBlob, BundleError, ImportMode, ReusedBlob};
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
+use straightway_mirrors::record::{ArtifactRecord, RecordedFile};
+use straightway_mirrors::{Digest, Family};
 use straightway_proxy::transfer::{
     EntrySelector, HolderCall, HolderClient, TransferError, TransferMirror, TransferStream,
     file_headers,
@@ -424,7 +424,7 @@ fn body_destinations(
             }
             // Also store the file under `main`, because a file in Git is found only under the path that a client requests.
             let branch = straightway_mirrors::HubRequest::MAIN;
-            if kind.shape() == ArtifactShape::Model
+            if kind.family() == Family::Hub
                 && file.digest.algorithm().is_git()
                 && artifact.tags.contains(branch)
             {

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{Hold, HoldOwner, Item, Ledger, MirrorId, Precondition, RepositoryId};
-use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::ReusedBlob;
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::{Family, Preset};
 use straightway_proxy::transfer::TransferMirror;
 
 use super::removals::{PastRemovals, tagged_name};
@@ -182,7 +182,7 @@ fn is_overruled(ledger: &Ledger, repository: &RepositoryId, tag: &str, version: 
 /// Drops each record of an image that has no tag, if another record has the same image with one.
 fn drop_untagged_copies(artifacts: &mut Vec<RecordWithMirror>) {
     let records = artifacts.iter().map(|(_, record)| record);
-    let images = records.filter(|record| record.kind.shape() == ArtifactShape::Image);
+    let images = records.filter(|record| record.kind.family() == Family::Image);
     let tagged: BTreeSet<_> =
         images.filter(|image| is_tagged(image)).map(ArtifactRecord::name).collect();
     artifacts.retain(|(_, record)| is_tagged(record) || !tagged.contains(&record.name()));
@@ -238,7 +238,7 @@ fn earlier_listings<'a>(
 /// Whether `record` is a model or image with at least one tag. Always `false` for a package, because importing an old package version never
 /// moves a tag back to that version.
 fn is_tagged(record: &ArtifactRecord) -> bool {
-    !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
+    !record.tags.is_empty() && !record.kind.family().is_package()
 }
 
 /// Whether all tags of `record` are absent from the ledger. The default tag, such as `main`, always counts as present.

@@ -1,6 +1,6 @@
 //! Handles `GET /api/choices`, from which `warm --keep` learns the files that it carries over to the next version of a branch or tag.
 use straightway_ledger::{Item, Ledger, MirrorId, RepositoryId};
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, Family};
 
 use crate::error::KeepError;
 use crate::keep::messages::{ChoiceQuery, KeptChoice};
@@ -13,7 +13,8 @@ impl Artifacts {
     /// # Errors
     /// The name is not that of a model or an image, or this member's ledger is out of date.
     pub async fn kept_choices(&self, query: ChoiceQuery) -> Result<Vec<KeptChoice>, KeepError> {
-        let name = query.name.parse::<ArtifactName>().ok().filter(|name| name.kind.has_blobs());
+        let name =
+            query.name.parse::<ArtifactName>().ok().filter(|name| !name.kind.family().is_package());
         let name = name
             .ok_or_else(|| KeepError::Invalid("give a model or an image as ?name=".to_owned()))?;
         self.ledger.require_current().await?;
@@ -46,7 +47,7 @@ fn choices_at(ledger: &Ledger, mirror: &MirrorId, name: &ArtifactName) -> Vec<Ke
     let by_name = kept.iter().position(|item| item.holds().any(|hold| hold.owner == owner));
     let sources =
         kept.iter().enumerate().filter(|(index, _)| *index == 0 || Some(*index) == by_name);
-    sources.filter_map(|(_, item)| choice_of(item, name.kind.is_hub())).collect()
+    sources.filter_map(|(_, item)| choice_of(item, name.kind.family() == Family::Hub)).collect()
 }
 
 fn choice_of(item: &Item, is_model: bool) -> Option<KeptChoice> {

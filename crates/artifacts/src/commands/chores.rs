@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{Action, Command, Expiry, ExpiryTracker, ItemId};
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::record::RecordReason;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -189,9 +189,8 @@ impl Artifacts {
     async fn create_missing_records(&self) -> Result<(), KeepError> {
         let ledger = &self.ledger;
         let since = ledger.read().last_change_number();
-        let has_records = |name: &ArtifactName| {
-            RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
-        };
+        let has_records =
+            |name: &ArtifactName| name.kind.record_kind().is_some() && name.version.is_some();
         let unrecorded_items: Vec<(ItemId, ArtifactName)> = (ledger.read().items())
             .filter(|(_, item)| !item.is_recorded())
             .filter_map(|(id, item)| {

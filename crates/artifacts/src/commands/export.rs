@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::{EarlierFile, MAX_BUNDLE_FILES};
-use straightway_mirrors::record::{ArtifactShape, RecordKind};
+use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
 
@@ -113,8 +113,8 @@ impl Artifacts {
             kept::add_locks(&self.ledger.read(), &mut artifacts);
             // The digests of earlier bundles let the importing site skip versions that it has removed. Omit them when exporting only models
             // by name: the site skips a branch's old commits anyway, and must not skip the other requested models.
-            let with_bundle_digests =
-                request.kept || artifacts.iter().any(|artifact| !artifact.name.kind.is_hub());
+            let with_bundle_digests = request.kept
+                || artifacts.iter().any(|artifact| artifact.name.kind.family() != Family::Hub);
             let earlier_files =
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
             let artifacts = self.with_withdrawals(self.with_aliases(artifacts).await).await?;
@@ -251,12 +251,11 @@ async fn select_artifacts(
         let ledger = artifacts.keeps.ledger.read();
         selection.warnings.extend(kept::unexportable_warning(&ledger));
         // Include the mirror kinds that have no route, so that their kept versions are not left out silently.
-        let kinds =
-            RecordKind::ALL.iter().filter_map(|kind| straightway_mirrors::find_preset(kind.name()));
+        let kinds = RecordKind::ALL.iter().map(|kind| kind.preset());
         names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
     }
     for (input, name) in names {
-        let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
+        let kind = name.kind.record_kind().ok_or_else(|| {
             KeepError::Invalid(format!("only {} can be exported", RecordKind::list_prefixes()))
         })?;
         let (mut matches, missing_members) = if request.kept {
@@ -390,12 +389,11 @@ async fn select_locked(
     let mut stored_artifacts = Vec::new();
     let mut missing_members = Vec::new();
     for kind in RecordKind::ALL {
-        if kind.shape() != ArtifactShape::Package {
+        if !kind.family().is_package() {
             continue;
         }
-        let kind = kind.name();
-        if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
-            let kind_prefix = artifacts.parse_required_name(&format!("{kind}:"), true)?;
+        if request.locked.iter().any(|package| package.name.kind == kind.preset()) {
+            let kind_prefix = artifacts.parse_required_name(&format!("{}:", kind.name()), true)?;
             let (mut matches, missing) = artifacts.find(&kind_prefix).await?;
             if request.kept {
                 matches = kept::select_from_stored(
@@ -458,7 +456,7 @@ fn member_unreachable_error(
 /// Whether enough of an artifact is stored for a partial export. A model or image needs its file list or manifests, or else the importing
 /// site would consider it complete. A package needs no index page, because the importing site generates one.
 fn can_export_partially(artifact: &Artifact) -> bool {
-    let is_package = artifact.name.kind.has_index_pages();
+    let is_package = artifact.name.kind.family().is_package();
     let has_file = artifact.files.iter().any(|file| file.missing.is_none());
     artifact.has_all_parts() || has_file && (artifact.is_listed || is_package)
 }
@@ -466,11 +464,11 @@ fn can_export_partially(artifact: &Artifact) -> bool {
 fn incomplete_error(artifacts: &Artifacts, artifact: &Artifact, kind: RecordKind) -> KeepError {
     let missing_file =
         artifact.files.iter().find_map(|file| Some((&file.name, file.incomplete_reason()?)));
-    let missing_part = match (missing_file.filter(|_| artifact.is_listed), kind.shape()) {
+    let missing_part = match (missing_file.filter(|_| artifact.is_listed), kind.family()) {
         (Some((name, reason)), _) => format!("{name}, which {}", reason.cause()),
-        (None, ArtifactShape::Model) => "the list of its files".to_owned(),
-        (None, ArtifactShape::Image) => "a manifest".to_owned(),
-        (None, ArtifactShape::Package) => "its index page".to_owned(),
+        (None, Family::Hub) => "the list of its files".to_owned(),
+        (None, Family::Image) => "a manifest".to_owned(),
+        (None, Family::Package(_)) => "its index page".to_owned(),
     };
     let alternative = if can_export_partially(artifact) {
         ", or export what is stored with --partial"

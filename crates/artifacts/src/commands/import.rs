@@ -8,9 +8,9 @@ use straightway_ledger::{
     Action, Addition, File, HoldEnd, HoldOwner, Item, ItemId, LeaseId, LeasePhase, Ledger, NewHold,
     Precondition,
 };
-use straightway_mirrors::HubRequest;
 use straightway_mirrors::bundle::ImportMode;
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordReason};
+use straightway_mirrors::record::{ArtifactRecord, RecordReason};
+use straightway_mirrors::{Family, HubRequest};
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
@@ -186,9 +186,8 @@ impl Artifacts {
         }
         let opening = listed.open(proxy, &self.keeps, operator, skips_missing, is_trusted);
         let mut bundle = Box::pin(opening).await?;
-        let needs_new_release = |(_, record): &RecordWithMirror| {
-            record.is_own && record.kind.shape() != ArtifactShape::Model
-        };
+        let needs_new_release =
+            |(_, record): &RecordWithMirror| record.is_own && record.kind.family() != Family::Hub;
         if mode == ImportMode::Artifacts && bundle.artifacts.iter().any(needs_new_release) {
             self.keeps.ledger.require_own_packages().await?;
         }
@@ -418,7 +417,7 @@ impl Artifacts {
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
         let ledger = self.keeps.ledger.read();
         let is_own_model =
-            |record: &ArtifactRecord| record.is_own && record.kind.shape() == ArtifactShape::Model;
+            |record: &ArtifactRecord| record.is_own && record.kind.family() == Family::Hub;
         let tagged_models = bundle
             .artifacts
             .iter()
@@ -483,7 +482,7 @@ fn hold_of(record: &ArtifactRecord, owner: HoldOwner, keep_time: KeepDuration) -
     let tag = record
         .tags
         .first()
-        .filter(|_| record.kind.shape() == ArtifactShape::Image)
+        .filter(|_| record.kind.family() == Family::Image)
         .map(|tag| format!(":{tag}"));
     let typed_name = normalize_name(format!(
         "{}:{}{}",

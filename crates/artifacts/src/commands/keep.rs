@@ -7,8 +7,8 @@ use straightway_ledger::{
     Action, Addition, Command, File, FileRole, HistoryNote, Item, ItemId, LeaseId, LeasePhase,
     Ledger, LedgerError, NewHold, Precondition, TagChange, TagChanges, Text,
 };
-use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::redacted;
@@ -312,7 +312,9 @@ fn removed_version<'a>(
 
 /// Drops the paths of a branch or tag that have no stored response, if `import` or `tag` may have set it. The ledger answers for those.
 fn drop_unstored_tag_paths(ledger: &Ledger, name: &str, paths: &mut ResolvedPaths) {
-    let Some(name) = name.parse::<ArtifactName>().ok().filter(|name| name.kind.has_blobs()) else {
+    let Some(name) =
+        name.parse::<ArtifactName>().ok().filter(|name| name.kind.family().has_movable_tags())
+    else {
         return;
     };
     let is_assigned = |(_, item): (_, &Item)| {
@@ -321,7 +323,7 @@ fn drop_unstored_tag_paths(ledger: &Ledger, name: &str, paths: &mut ResolvedPath
     let is_by_tag = |file: &File| {
         let reference =
             file.key.rsplit_once('/').filter(|(folder, _)| folder.ends_with("/manifests"));
-        if name.kind.is_hub() {
+        if name.kind.family() == Family::Hub {
             return file.role == FileRole::Shared;
         }
         // The tag of a signature contains the digest of its image, so that path counts as distinct.
@@ -376,7 +378,7 @@ fn version_of(
     paths: &ResolvedPaths,
 ) -> Option<ItemId> {
     let name: ArtifactName = name.parse().ok()?;
-    let kind = RecordKind::of(name.kind.about().name)?;
+    let kind = name.kind.record_kind()?;
     let mut mirror_paths =
         paths.requested_paths.iter().filter(|path| path.route().preset() == Some(name.kind));
     let (route, repository) = mirror_paths.find_map(|path| {

@@ -90,7 +90,7 @@ impl Artifacts {
             let is_abbreviated = ABBREVIATION_DIGITS.contains(&hex.len())
                 && !is_commit(hex)
                 && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
-            if !is_abbreviated || !name.kind.has_blobs() {
+            if !is_abbreviated || !name.kind.family().has_hashed_versions() {
                 return Ok(name.clone());
             }
             let (artifacts, _) = self.find(&ArtifactName { version: None, ..name.clone() }).await?;

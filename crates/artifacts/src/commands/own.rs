@@ -6,7 +6,8 @@ use std::time::Duration;
 use straightway_ledger::{
     Action, Command, Discard, Item, LeaseId, Ledger, Removal, RepositoryId, Text,
 };
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
+use straightway_mirrors::Family;
+use straightway_mirrors::record::{ArtifactRecord, RecordKind};
 use straightway_proxy::Route;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
@@ -127,8 +128,7 @@ pub(super) fn admit(
 /// Whether a version is kept for ever unless the import says otherwise.
 pub(super) fn is_kept_by_default((site, record): &RecordWithMirror) -> bool {
     record.is_own
-        && (record.kind.shape() != ArtifactShape::Model
-            || site.route().reserves(&record.repository))
+        && (record.kind.family() != Family::Hub || site.route().reserves(&record.repository))
 }
 
 /// Refuses packages that contradict the ledger or each other. The others take over what was published before, or else get today's date.
@@ -253,9 +253,9 @@ pub(super) async fn await_turn(
 }
 
 fn is_image(record: &ArtifactRecord) -> bool {
-    record.kind.shape() == ArtifactShape::Image
+    record.kind.family() == Family::Image
 }
 
 fn is_package(record: &ArtifactRecord) -> bool {
-    record.kind.shape() == ArtifactShape::Package
+    record.kind.family().is_package()
 }

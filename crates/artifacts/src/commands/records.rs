@@ -8,7 +8,7 @@ use straightway_ledger::{
     RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
-use straightway_mirrors::{ArtifactName, PRESETS};
+use straightway_mirrors::{ArtifactName, Family, PRESETS};
 use straightway_proxy::Route;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::BundleOperator;
@@ -94,7 +94,7 @@ impl Artifacts {
             for file in artifact
                 .files
                 .iter_mut()
-                .filter(|file| file.missing.is_some() && artifact.name.kind.is_hub())
+                .filter(|file| file.missing.is_some() && artifact.name.kind.family() == Family::Hub)
             {
                 if !file.is_kept && !is_selected(&file.path) {
                     file.missing = Some(MissingReason::NotChosen);
@@ -124,9 +124,7 @@ impl Artifacts {
     async fn find_all(&self, names: Vec<ArtifactName>) -> Result<Vec<Artifact>, KeepError> {
         let listing = self.with_inventory(move |inventory| {
             let mut matches = Vec::new();
-            for kind in
-                PRESETS.into_iter().filter(|kind| RecordKind::of(kind.about().name).is_some())
-            {
+            for kind in PRESETS.into_iter().filter(|kind| kind.record_kind().is_some()) {
                 let key = |repository: &str| {
                     kind.short_name(repository).unwrap_or(repository).to_ascii_lowercase()
                 };
@@ -235,7 +233,7 @@ fn omit_pulled_files(
     artifact: &Artifact,
     is_selected: impl Fn(&str) -> bool,
 ) {
-    if !artifact.name.kind.is_hub() {
+    if artifact.name.kind.family() != Family::Hub {
         return;
     }
     let selected_files = record.files.iter().filter(|file| is_selected(&record.path_of(file)));

@@ -352,7 +352,8 @@ fn shared_signatures(ledger: &Ledger, removed: &[ItemId]) -> Vec<Addition> {
 
 /// Returns the tags, apart from the named one, that go with `removed` while other versions of that model or image stay.
 fn removed_tags(ledger: &Ledger, name: &ArtifactName, removed: &[ItemId]) -> BTreeSet<String> {
-    let Some(named) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
+    let Some(named) = name.version.as_ref().filter(|_| name.kind.family().has_movable_tags())
+    else {
         return BTreeSet::new();
     };
     let others_stay = versions_of(ledger, name).any(|(id, _)| !removed.contains(id));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use straightway_ledger::{Action, Hold, HoldEnd, Item, ItemId, Ledger, Precondition, TagChanges};
-use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::{ArtifactName, HubRequest};
 use straightway_proxy::clock::now_ms;
 
@@ -127,7 +127,7 @@ impl Artifacts {
 }
 
 fn check_arguments(name: &ArtifactName, tag: &str) -> Result<(), String> {
-    let Some(kind) = RecordKind::of(name.kind.about().name).filter(|_| name.kind.has_blobs())
+    let Some(kind) = name.kind.record_kind().filter(|_| name.kind.family().has_movable_tags())
     else {
         return Err(format!("{name} gets no tag, because it is neither a model nor an image"));
     };

@@ -102,7 +102,7 @@ fn selects(name: &ArtifactName, item: &HistoryItem) -> bool {
 fn has_version(name: &ArtifactName, version: &str) -> bool {
     let version = version.trim_start_matches("sha256:");
     name.version.as_deref().is_none_or(|requested_version| {
-        let may_be_abbreviated = name.kind.has_blobs()
+        let may_be_abbreviated = name.kind.family().has_hashed_versions()
             && requested_version.len() >= MIN_REVISION_DIGITS
             && version.bytes().all(|byte| byte.is_ascii_hexdigit());
         requested_version == version || may_be_abbreviated && version.starts_with(requested_version)

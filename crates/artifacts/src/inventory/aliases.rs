@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::Deserialize;
-use straightway_mirrors::{ArtifactName, HubQuery, HubRepository, HubRequest};
+use straightway_mirrors::{ArtifactName, Family, HubQuery, HubRepository, HubRequest};
 use straightway_proxy::probe::{InventoryError, KeyForm, Probe};
 
 use super::artifact::Artifact;
@@ -88,7 +88,7 @@ impl FoundAliases {
 }
 
 fn is_from_hub(artifact: &Artifact) -> bool {
-    artifact.name.kind.is_hub() && !artifact.is_own()
+    artifact.name.kind.family() == Family::Hub && !artifact.is_own()
 }
 
 /// Returns the cache key of a model repository's API description, if one is stored. Prefers `/revision/main`, which the node itself

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
-use straightway_mirrors::record::{ArtifactRecord, RecordKind};
-use straightway_mirrors::{ArtifactName, Digest};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::{ArtifactName, Digest, Family};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{PullStats, StoredKey};
 use straightway_proxy::route::Route;
@@ -186,7 +186,7 @@ impl Artifact {
     /// Returns this version's ledger ID, whether or not the ledger contains it. Returns `None` if the revision is unknown, or the ledger
     /// does not record this kind of artifact.
     pub(crate) fn item_id(&self) -> Option<ItemId> {
-        let kind = RecordKind::of(self.name.kind.about().name)?;
+        let kind = self.name.kind.record_kind()?;
         let mirror = MirrorId::new(kind.name(), &self.route.root()?);
         Some(RepositoryId::new(mirror, &self.name.repository).version(self.revision.as_deref()?))
     }
@@ -194,7 +194,8 @@ impl Artifact {
     /// Whether `version` matches this artifact's revision, or one of its branches or tags. `None` matches every artifact.
     pub fn has_version(&self, version: Option<&str>) -> bool {
         let Some(version) = version else { return true };
-        let may_be_abbreviated = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
+        let may_be_abbreviated =
+            self.name.kind.family() == Family::Hub && version.len() >= MIN_COMMIT_DIGITS;
         let matches_revision = |revision: &str| {
             revision == version || may_be_abbreviated && revision.starts_with(version)
         };

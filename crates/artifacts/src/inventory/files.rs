@@ -46,7 +46,7 @@ impl FileContent {
     pub(super) fn blob_key(&self, preset: &dyn Preset, root: &str) -> Option<String> {
         let digest =
             self.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
-        preset.has_blobs().then(|| format!("{root}#{digest}"))
+        preset.family().shares_blobs().then(|| format!("{root}#{digest}"))
     }
 }
 

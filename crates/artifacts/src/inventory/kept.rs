@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{ArtifactName, Preset, RequestedArtifact, is_commit};
+use straightway_mirrors::{ArtifactName, Family, Preset, RequestedArtifact, is_commit};
 use straightway_proxy::RepositoryRecords;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
@@ -150,11 +150,13 @@ pub(super) fn pointer_in<'a>(
     subject: &'a RequestedArtifact,
 ) -> Option<&'a str> {
     let version = subject.version.as_deref();
-    if preset.is_hub() {
+    if preset.family() == Family::Hub {
         version.or(preset.default_version()).filter(|version| !is_commit(version))
     } else {
         version.filter(|version| {
-            preset.has_blobs() && !version.contains(':') && subject_of_tag(version).is_none()
+            preset.family().has_movable_tags()
+                && !version.contains(':')
+                && subject_of_tag(version).is_none()
         })
     }
 }

@@ -2,7 +2,7 @@
 //! listing.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use straightway_mirrors::record::ArtifactShape;
+use straightway_mirrors::Family;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
 
@@ -30,7 +30,7 @@ pub(super) async fn add_lost(
     if repository.keeps.is_empty() {
         return;
     }
-    let is_image = ArtifactShape::of(repository.preset) == Some(ArtifactShape::Image);
+    let is_image = repository.preset.family() == Family::Image;
     let mut search = LossSearch { repository, keys: HashMap::new(), is_image };
     for key in &repository.keys {
         search.keys.entry(key.url()).or_default().push(key);

@@ -77,7 +77,7 @@ pub(super) async fn list_versions(
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
             || public_versions.contains(&version)
-            || !repository.preset.has_index_pages();
+            || repository.preset.record_kind().is_none();
         let pages = pages.chain(documents.get(&Some(version)).into_iter().flatten());
         for key in pages.filter(|_| own_record.is_none()) {
             artifact.keys.push(key.key.clone());
@@ -108,7 +108,7 @@ fn page_heads<'a>(
     repository: &StoredRepository,
     responses: impl Iterator<Item = (&'a StoredKey, &'a ProbeResult)>,
 ) -> Arc<[PageHead]> {
-    let kind = RecordKind::of(repository.preset.about().name);
+    let kind = repository.preset.record_kind();
     let mut pages = Vec::new();
     for (key, result) in responses.filter(|(key, _)| key.form() == KeyForm::Whole) {
         let path = repository.path_of(key);

@@ -3,8 +3,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use straightway_cache::Purge;
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
-use straightway_mirrors::record::{RecordKind, StoredRecord};
-use straightway_mirrors::{ArtifactName, Preset, is_commit};
+use straightway_mirrors::record::StoredRecord;
+use straightway_mirrors::{ArtifactName, Family, Preset, is_commit};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
@@ -67,7 +67,7 @@ impl RecordRemoval {
         tags: BTreeSet<String>,
     ) -> Option<Self> {
         let mirror = MirrorId::new(
-            RecordKind::of(stored_repository.preset.about().name)?.name(),
+            stored_repository.preset.record_kind()?.name(),
             &stored_repository.route.root()?,
         );
         let repository = RepositoryId::new(mirror, &stored_repository.name);
@@ -131,7 +131,7 @@ impl Inventory<'_> {
         is_soft: bool,
     ) -> Result<RemovalPlan, InventoryError> {
         let kind_prefix = ArtifactName::all(name.kind);
-        let mut other_repositories = if name.kind.has_blobs() {
+        let mut other_repositories = if name.kind.family().shares_blobs() {
             self.evictable_repositories(&kind_prefix)?
         } else {
             HashSet::new()
@@ -155,7 +155,7 @@ impl Inventory<'_> {
                 purges_by_prefix,
             };
             inventory.for_each_repository(scope, &mut |repository, mut versions| {
-                if !is_soft && name.kind.is_hub() {
+                if !is_soft && name.kind.family() == Family::Hub {
                     let branch = split_off_branch(repository, &mut versions, name);
                     versions.extend(branch);
                 }
@@ -185,7 +185,7 @@ impl Inventory<'_> {
         let Some(first_name) = names.first() else { return Ok(plan) };
         let kind_prefix = ArtifactName::all(first_name.kind);
         let is_selected = |repository: &str| names.iter().any(|name| name.selects(repository));
-        let mut other_repositories = if kind_prefix.kind.has_blobs() {
+        let mut other_repositories = if kind_prefix.kind.family().shares_blobs() {
             self.evictable_repositories(&kind_prefix)?
         } else {
             HashSet::new()
@@ -226,7 +226,7 @@ impl Inventory<'_> {
     /// result may omit the blob, because the ledger tracks it separately.
     pub(crate) fn referenced_blobs(&self) -> Result<HashSet<String>, InventoryError> {
         let mut blobs = HashSet::new();
-        for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
+        for kind in self.kinds().into_iter().filter(|kind| kind.family().shares_blobs()) {
             let empty_selection = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
             blobs.extend(self.plan_removal(&empty_selection, false)?.spared_stems);
         }
@@ -240,10 +240,11 @@ impl RemovalPlan {
     /// False for a single image version, because its manifests may be on that member. Also false for a model's branch or tag whose commit
     /// was not found.
     pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
-        let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
+        let Some(version) = name.version.as_ref().filter(|_| name.kind.family().has_movable_tags())
+        else {
             return true;
         };
-        name.kind.is_hub() && (is_commit(version) || !self.artifacts.is_empty())
+        name.kind.family() == Family::Hub && (is_commit(version) || !self.artifacts.is_empty())
     }
 }
 
@@ -339,9 +340,9 @@ impl RemovalPlanner<'_> {
             }
         }
         self.purge_absent_keys(repository, absent_keys, &to_retain, removes_repository);
-        let first_pruned = to_remove
-            .first()
-            .filter(|_| self.pruned_revisions.is_some() && repository.preset.has_blobs());
+        let first_pruned = to_remove.first().filter(|_| {
+            self.pruned_revisions.is_some() && repository.preset.family().shares_blobs()
+        });
         if is_selected && version.is_some() || first_pruned.is_some() {
             let needed: HashSet<_> = to_retain.iter().flat_map(references_of).collect();
             let references = to_remove
@@ -508,7 +509,7 @@ fn references_of(artifact: &Artifact) -> impl Iterator<Item = &str> {
     let bodies = artifact.files.iter().filter_map(|file| file.body_key.as_ref());
     let keys = bodies.chain(artifact.documents.iter().map(|document| &document.key));
     let digests = keys
-        .filter(|_| !artifact.name.kind.is_hub())
+        .filter(|_| artifact.name.kind.family() != Family::Hub)
         .filter_map(|key| ResponseKey::parse(key).digest);
     artifact.revision.iter().chain(&artifact.pointers).map(String::as_str).chain(digests)
 }

@@ -3,8 +3,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
-use straightway_mirrors::{ArtifactName, Preset};
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
+use straightway_mirrors::{ArtifactName, Family, Preset};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
     CacheQuery, CacheQueryResponse, InventoryError, KeyForm, Probe, PullCoverage, PullStats,
@@ -117,7 +117,8 @@ impl<'a> Inventory<'a> {
         }
         let absent_keys: Vec<_> = artifact.absent_keys.iter().map(|key| key.key.clone()).collect();
         // The record is the list that an export needs.
-        let is_recorded_model = artifact.name.kind.is_hub() && !artifact.records.is_empty();
+        let is_recorded_model =
+            artifact.name.kind.family() == Family::Hub && !artifact.records.is_empty();
         match self.holdings.fault_of(artifact, &absent_keys) {
             Some(fault) if fault.may_be_loss() && !absent_keys.is_empty() && !is_recorded_model => {
                 artifact.has_lost_lists = true;
@@ -279,7 +280,7 @@ impl<'a> Inventory<'a> {
                 let is_named = |wanted: &str| {
                     let wanted_digits = wanted.rsplit(':').next().unwrap_or_default();
                     wanted == version
-                        || name.kind.has_blobs()
+                        || name.kind.family().has_hashed_versions()
                             && wanted_digits.len() >= MIN_COMMIT_DIGITS
                             && digits.starts_with(wanted_digits)
                 };
@@ -374,14 +375,14 @@ async fn list_versions(
     batch: &ProbeBatch,
     caches: &SiteCaches,
 ) -> Vec<Artifact> {
-    let (mut versions, branch_commits, sightings) = match ArtifactShape::of(repository.preset) {
-        Some(ArtifactShape::Model) => models::list_versions(repository, batch).await,
-        Some(ArtifactShape::Image) => (
+    let (mut versions, branch_commits, sightings) = match repository.preset.family() {
+        Family::Hub => models::list_versions(repository, batch).await,
+        Family::Image => (
             images::list_versions(repository, batch).await,
             BTreeMap::new(),
             ObservedTagTargets::default(),
         ),
-        Some(ArtifactShape::Package) | None => (
+        Family::Package(_) => (
             packages::list_versions(repository, batch).await,
             BTreeMap::new(),
             ObservedTagTargets::default(),

@@ -47,7 +47,7 @@ fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTa
     let is_own = repository.is_own();
     let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own);
     // Skip packages, because their tags are part of the index page.
-    for record in records.filter(|_| repository.preset.has_blobs()) {
+    for record in records.filter(|_| repository.preset.family().has_movable_tags()) {
         for (tag, target) in &record.tags {
             histories.entry(tag).or_default().push((
                 target,

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use straightway_mirrors::record::{ListingReader, PageListing, RecordKind};
+use straightway_mirrors::record::{ListingReader, PageListing};
 
 use super::artifact::{Artifact, PageHead};
 use super::service::Inventory;
@@ -68,7 +68,7 @@ impl Inventory<'_> {
         if let Some(listing) = self.memory.listings.get(&id) {
             return listing;
         }
-        let kind = RecordKind::of(artifact.name.kind.about().name);
+        let kind = artifact.name.kind.record_kind();
         let Some(kind) = kind.filter(|_| self.has_time_for_pages()) else { return Arc::default() };
         let Ok(text) = self.document(&page.key) else { return Arc::default() };
         let mut reader = ListingReader::new(kind, &artifact.name.repository);

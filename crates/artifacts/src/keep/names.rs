@@ -5,7 +5,7 @@ use straightway_ledger::{
     Addition, FileRole, Hold, HoldEnd, HoldOwner, HoldSelector, Item, ItemId, Ledger, NewHold,
     Precondition, Removal, Text,
 };
-use straightway_mirrors::{ArtifactName, HubRequest, is_commit};
+use straightway_mirrors::{ArtifactName, Family, HubRequest, is_commit};
 
 use super::views::versions_of;
 use crate::inventory::{Artifact, ArtifactFile, RemovalPlan};
@@ -136,7 +136,10 @@ pub(crate) fn hold_for_tag(name: &ArtifactName, tag: &str, source: &Hold, now_ms
 
 /// The branch or tag that the name of a model or image would mean.
 pub(super) fn tag_in(name: &ArtifactName) -> Option<&str> {
-    name.version.as_deref().or(name.kind.default_version()).filter(|_| name.kind.has_blobs())
+    name.version
+        .as_deref()
+        .or(name.kind.default_version())
+        .filter(|_| name.kind.family().has_movable_tags())
 }
 
 /// Works out what the ledger must delete when the user removes `name`, and adds it to `removal`. This covers versions, paths and their
@@ -204,7 +207,7 @@ pub(crate) fn add_removed(
 
 /// Finds the keeps that are named by a path, and have no other content than a file of the packages among `artifacts`.
 fn path_keeps_of(ledger: &Ledger, artifacts: &[Artifact]) -> Vec<ItemId> {
-    let packages = artifacts.iter().filter(|artifact| !artifact.name.kind.has_blobs());
+    let packages = artifacts.iter().filter(|artifact| artifact.name.kind.family().is_package());
     let stems: BTreeSet<_> =
         packages.flat_map(|package| &package.files).filter_map(ArtifactFile::stem).collect();
     let keeps = ledger.paths().filter(|(_, item)| {
@@ -239,7 +242,7 @@ fn holds_of_tag(
 }
 
 fn is_kept_under_other_tag(ledger: &Ledger, id: &ItemId, tag: &ArtifactName) -> bool {
-    if tag.kind.has_blobs() {
+    if tag.kind.family().has_movable_tags() {
         return has_other_tag(ledger, id, tag);
     }
     // A package's record has all tags of the registry, so only its holds tell which ones were asked for.
@@ -278,7 +281,7 @@ fn is_same_name(kept_name: &str, requested_name: &str) -> bool {
     let default_version = kept_name.kind.default_version().unwrap_or("latest");
     let [kept_version, requested_version] = [&kept_name, &requested_name]
         .map(|name| name.version.as_deref().unwrap_or(default_version));
-    let may_be_abbreviated = kept_name.kind.is_hub()
+    let may_be_abbreviated = kept_name.kind.family() == Family::Hub
         && is_commit(kept_version)
         && requested_version.len() >= MIN_COMMIT_DIGITS;
     is_same_repository(&kept_name, &requested_name)

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{File, FileRole, ItemId, Text};
-use straightway_mirrors::record::{ArtifactShape, RecordReason, StoredRecord};
-use straightway_mirrors::{ArtifactName, HubRepository};
+use straightway_mirrors::record::{RecordReason, StoredRecord};
+use straightway_mirrors::{ArtifactName, Family, HubRepository};
 use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary, TrialOutcome};
 use straightway_proxy::{RepositoryRecords, Route};
 
@@ -91,10 +91,10 @@ impl ClientTrials {
             if let Some(name) =
                 id.repository().filter(|name| !item.is_own() && ledger.is_own_name(name))
             {
-                let noun = match name.mirror.preset().and_then(ArtifactShape::of) {
-                    Some(ArtifactShape::Model) => "model",
-                    Some(ArtifactShape::Image) => "image",
-                    _ => "package",
+                let noun = match name.mirror.family() {
+                    Some(Family::Hub) => "model",
+                    Some(Family::Image) => "image",
+                    Some(Family::Package(_)) | None => "package",
                 };
                 return Err(KeepFault::OwnName(noun).into());
             }
@@ -319,10 +319,12 @@ impl<'a> ItemTrial<'a> {
             if !self.is_described_by(record) {
                 continue;
             }
-            if kind.has_blobs() {
+            if !kind.family().is_package() {
                 self.try_unkept_files(&route, record).await?;
             }
-            if kind.is_hub() && self.lists_by_tags(&route, &artifact.repository, &tags).await? {
+            if kind.family() == Family::Hub
+                && self.lists_by_tags(&route, &artifact.repository, &tags).await?
+            {
                 continue;
             }
             let rules = artifact.kind.rules();
@@ -386,7 +388,7 @@ impl<'a> ItemTrial<'a> {
         }
         // The record of a warmed image also lists the platforms that only clients have pulled, and does not tell their layers apart.
         if record.reason != RecordReason::Imported
-            && record.artifact.kind.shape() == ArtifactShape::Image
+            && record.artifact.kind.family() == Family::Image
             && unkept_files.iter().any(|(file, _)| file.name.starts_with("manifests/"))
         {
             return Ok(());
@@ -419,7 +421,7 @@ impl<'a> ItemTrial<'a> {
         let is_imported = *reason == RecordReason::Imported;
         // A record answers for those who may read its files. But a private package is listed only for those who have its page, even if
         // the records of other versions make one.
-        let needs_page = artifact.kind.shape() == ArtifactShape::Package
+        let needs_page = artifact.kind.family().is_package()
             && !is_imported
             && !artifact.is_listed_in(&route.key_scope());
         if self.relies_on_proof && !needs_page {

@@ -169,7 +169,7 @@ impl KeptVersions {
             artifact_name(item).is_some_and(|name| matches_artifact(&name, artifact))
         });
         // One file is a usable package, but no usable model or image.
-        let files = artifact.files.iter().take_while(|_| !kind.has_blobs());
+        let files = artifact.files.iter().take_while(|_| kind.family().is_package());
         let by_path = files.filter_map(|file| self.items_by_key.get(file.stem()?)).flatten();
         named.chain(by_path.filter_map(with_item)).collect()
     }

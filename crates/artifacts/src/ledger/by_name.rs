@@ -5,7 +5,7 @@ use std::io;
 
 use parking_lot::Mutex;
 use straightway_ledger::NamedDiscard;
-use straightway_mirrors::{ArtifactName, RequestedArtifact};
+use straightway_mirrors::{ArtifactName, Family, RequestedArtifact};
 use straightway_proxy::ResponseStore;
 use straightway_proxy::keep::StemSummary;
 use straightway_proxy::key::{KeyForm, ResponseKey};
@@ -60,10 +60,11 @@ pub(super) async fn covered_responses(
         roots.iter().filter(|(_, is_of_kind)| *is_of_kind).map(|(root, _)| root.clone());
     // A model hub's keys all begin with the URL of its origin. Image layers and packages may come from any server, so finding them takes a
     // scan of all keys.
-    let prefixes = if kind.is_hub() { mirror_roots.collect() } else { vec![String::new()] };
+    let prefixes =
+        if kind.family() == Family::Hub { mirror_roots.collect() } else { vec![String::new()] };
     // When only some commits of a model are removed, leave the file bodies, because other commits may share an unchanged file. Clients
     // cannot reach a body unless a stored URL still maps to it.
-    let spares_bodies = kind.is_hub() && discard.references.is_some();
+    let spares_bodies = kind.family() == Family::Hub && discard.references.is_some();
     let listing = tokio::task::spawn_blocking(move || {
         let mut matches = BTreeMap::new();
         let is_complete = store.for_each_key(&prefixes, |key| {
@@ -84,12 +85,12 @@ pub(super) async fn covered_responses(
     };
     for (key, (root, version)) in listing.await?? {
         let mut content = StemSummary::default();
-        if kind.has_blobs() {
+        if kind.family().shares_blobs() {
             // A member that has just started is still sorting its keys, so it cannot list those below a stem.
             let summary = responses.summarize_key(&key).await;
             content = summary.map_or_else(|_| StemSummary::unknown(), Option::unwrap_or_default);
         }
-        let target = if kind.is_hub() { &content.commit } else { &content.digest };
+        let target = if kind.family() == Family::Hub { &content.commit } else { &content.digest };
         let is_pointer = is_removed(target.as_ref()) && version.is_some() && version != *target;
         if discard.references.is_none()
             || content.is_unknown
@@ -120,7 +121,7 @@ fn subject_of<'a>(
         _ if key.form == KeyForm::Blob => return None,
         Some((root, true)) => (root.len(), false),
         // The URL is under no known origin. If a mirror fetched it from another server, the key always has a suffix after the URL.
-        None if !name.kind.is_hub() && key.head != url => {
+        None if name.kind.family() != Family::Hub && key.head != url => {
             let (path_start, _) = url.match_indices('/').nth(2)?;
             let rest = url[path_start..].strip_prefix(name.kind.base_of_others())?;
             (url.len() - rest.len(), true)
@@ -130,7 +131,8 @@ fn subject_of<'a>(
     let subject = name.kind.subject(&place_of(url, root_len, is_other_server))?;
     // On a server other than the origin, accept a package's path only if it names a version, because almost any path would parse as a
     // package's index page.
-    let is_certain = !is_other_server || name.kind.has_blobs() || subject.version.is_some();
+    let is_certain =
+        !is_other_server || !name.kind.family().is_package() || subject.version.is_some();
     (is_certain && name.selects(&subject.repository)).then(|| (&url[..root_len], subject))
 }
 

@@ -10,7 +10,7 @@ use straightway_cluster::timer::next_check;
 use straightway_ledger::{
     Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
 };
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::Ownership;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::{ChangeCounter, Proxy, ResponseStore};
@@ -511,8 +511,11 @@ impl SiteLedger {
     ) -> Ownership {
         let repository = name.repository.as_str();
         // Only a model can be published without a reservation, so no other request is worth delaying.
-        let is_current =
-            if name.kind.is_hub() { self.wait_for_catch_up().await } else { !self.is_behind() };
+        let is_current = if name.kind.family() == Family::Hub {
+            self.wait_for_catch_up().await
+        } else {
+            !self.is_behind()
+        };
         let ledger = self.copy.read();
         let has_name = |mirror: &MirrorId| {
             ledger.is_own_name(&RepositoryId::new(mirror.clone(), repository))

@@ -226,7 +226,7 @@ fn mirrors_of<'a>(routes: &'a Routes, kind: &dyn Preset) -> impl Iterator<Item =
 }
 
 fn is_mirror_of(route: &Route, kind: &dyn Preset) -> bool {
-    route.preset().is_some_and(|preset| preset.about().name == kind.about().name)
+    route.family() == Some(kind.family())
 }
 
 fn is_python(kind: &dyn Preset) -> bool {

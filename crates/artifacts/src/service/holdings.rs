@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use straightway_ledger::ItemId;
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::RecordKind;
 use straightway_proxy::RepositoryRecords;
 use straightway_proxy::transfer::BundleOperator;
 
@@ -87,7 +86,7 @@ impl Holdings for NodeHoldings {
     fn anonymous_keys(&self, artifact: &Artifact, path: &str, link: Option<&str>) -> Vec<String> {
         let route = Some(artifact.route.name().to_string());
         let operator = BundleOperator { route, ..BundleOperator::default() };
-        let kind = RecordKind::of(artifact.name.kind.about().name);
+        let kind = artifact.name.kind.record_kind();
         let mirror =
             kind.and_then(|kind| self.keeps.proxy()?.select_mirror(&operator, kind, None).ok());
         let requests = mirror.iter().flat_map(|mirror| mirror.anonymous_requests(path, link));

@@ -3,8 +3,8 @@ use std::fmt;
 
 use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use straightway_mirrors::record::{ArtifactShape, RecordKind};
-use straightway_mirrors::{ArtifactName, NameError};
+use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::{ArtifactName, Family, NameError};
 
 use super::error::display_path;
 use super::transport::Transport;
@@ -37,10 +37,13 @@ impl WarmTarget {
         } else if matches!(&*scheme, "http" | "https") {
             return url_to_node_path(text, node).map(Self::Path);
         }
-        match text.parse::<ArtifactName>().map(|name| (ArtifactShape::of(name.kind), name)) {
-            Ok((Some(ArtifactShape::Model), name)) => Ok(Self::Model(name)),
-            Ok((Some(ArtifactShape::Image), name)) => Ok(Self::Image(name)),
-            Ok((Some(ArtifactShape::Package), name)) => Ok(Self::Package(name)),
+        match text
+            .parse::<ArtifactName>()
+            .map(|name| (name.kind.record_kind().map(RecordKind::family), name))
+        {
+            Ok((Some(Family::Hub), name)) => Ok(Self::Model(name)),
+            Ok((Some(Family::Image), name)) => Ok(Self::Image(name)),
+            Ok((Some(Family::Package(_)), name)) => Ok(Self::Package(name)),
             Err(error) if error != NameError::NoKind => Err(error.to_string()),
             Ok((None, _)) | Err(_) => Err(format!(
                 "{:?} cannot be warmed; write /PATH, a URL at the node, {}",

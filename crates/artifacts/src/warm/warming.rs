@@ -249,7 +249,7 @@ impl<'a> WarmRun<'a> {
             if !mirror_paths.contains_key(kind.about().name) {
                 mirror_paths.insert(kind.about().name, self.requests.mirror_path(kind).await?);
             }
-            if let Some(keeper) = keeper.filter(|_| kind.has_blobs()) {
+            if let Some(keeper) = keeper.filter(|_| !kind.family().is_package()) {
                 let path = mirror_paths[kind.about().name].clone();
                 let query = ChoiceQuery { name: name.to_string(), host: self.host(), path };
                 self.targets[index].kept_choices = keeper.choices(query).await?;
@@ -350,7 +350,7 @@ impl<'a> WarmRun<'a> {
         };
         let all_files = FileSelection::default();
         let selection = if *is_explicit { &options.selection } else { &all_files };
-        let Some(kind) = RecordKind::of(name.kind.about().name) else {
+        let Some(kind) = name.kind.record_kind() else {
             return Err(WarmError::unusable(&name.to_string(), "cannot be warmed by its name"));
         };
         name.version = Some(match kind {

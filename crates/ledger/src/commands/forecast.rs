@@ -1,8 +1,6 @@
 //! Works out which tags a command would move or remove, and which of these changes deserve a warning.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_mirrors::Preset;
-
 use super::{purge, remove};
 use crate::catalog::Catalog;
 use crate::change::{Addition, Command, HoldSelector};
@@ -95,9 +93,9 @@ impl<'a> Forecast<'a> {
     }
 
     fn reduce(&mut self, id: &ItemId, edit: impl FnOnce(&mut Item)) {
-        if let Some(item) =
-            self.catalog.item(id).filter(|_| id.repository().is_some_and(has_movable_tags))
-        {
+        if let Some(item) = self.catalog.item(id).filter(|_| {
+            id.repository().is_some_and(|repository| repository.mirror.has_movable_tags())
+        }) {
             edit(self.reduced.entry(id.clone()).or_insert_with(|| item.clone()));
         }
     }
@@ -145,7 +143,8 @@ impl<'a> Forecast<'a> {
         let tags_of_reduced =
             self.reduced.keys().flat_map(|id| catalog.indexes().tags_by_version.get(id));
         let tags = tags_of_reduced.chain(&self.cleared).chain(self.assigned.keys());
-        let mut tags: BTreeSet<_> = tags.filter(|tag| has_movable_tags(&tag.0)).cloned().collect();
+        let mut tags: BTreeSet<_> =
+            tags.filter(|tag| tag.0.mirror.has_movable_tags()).cloned().collect();
         // A new own name hides all tags of the service's versions.
         for &name in self.own_names.iter().filter(|name| !catalog.is_own_name(name)) {
             tags.extend(
@@ -224,7 +223,7 @@ impl<'a> Forecast<'a> {
         let moved = self
             .assigned
             .iter()
-            .filter(|(tag, _)| has_movable_tags(&tag.0) && content.tags.contains_key(*tag));
+            .filter(|(tag, _)| tag.0.mirror.has_movable_tags() && content.tags.contains_key(*tag));
         let wanted: BTreeSet<&str> =
             moved.flat_map(|(_, versions)| versions).map(|version| &***version).collect();
         let mut names = BTreeSet::new();
@@ -244,9 +243,4 @@ impl<'a> Forecast<'a> {
         }
         names
     }
-}
-
-/// False for packages, whose tags lead to their highest version whatever a command does.
-pub(super) fn has_movable_tags(repository: &RepositoryId) -> bool {
-    repository.mirror.preset().is_some_and(Preset::has_blobs)
 }

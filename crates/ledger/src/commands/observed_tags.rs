@@ -1,7 +1,6 @@
 //! Prevents a keep from undoing the command that has moved a tag after the keep read it.
 use straightway_mirrors::record::RecordReason;
 
-use super::forecast::has_movable_tags;
 use crate::catalog::Catalog;
 use crate::change::{Addition, Command, HistoryNote, Precondition};
 use crate::names::{ItemId, TagId, Text};
@@ -12,7 +11,7 @@ pub(crate) fn drop_stale_tags(catalog: &Catalog, command: &mut Command, since: u
     let Command::Add { additions, preconditions, .. } = command else { return note };
     for Addition { item, tags, .. } in additions {
         let ItemId::Version(repository, version) = &*item else { continue };
-        if !has_movable_tags(repository) {
+        if !repository.mirror.has_movable_tags() {
             continue;
         }
         let mut settled = HistoryItem { name: item.to_string().into(), ..HistoryItem::default() };

@@ -1,8 +1,6 @@
 //! Ends holds, leases and items.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_mirrors::Preset;
-
 use super::purge::purge;
 use crate::catalog::{Catalog, EditScope};
 use crate::change::{Expiry, HoldSelector, Removal};
@@ -88,7 +86,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
 /// Whether removing the version `id` also removes the tags that point to it. False for packages, because their tags move to the highest
 /// version instead. Also false for a partially fetched version that has no protection from eviction.
 fn should_remove_tags(catalog: &Catalog, id: &ItemId) -> bool {
-    id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
+    id.repository().is_some_and(|repository| repository.mirror.has_movable_tags())
         && !catalog.item(id).is_some_and(Item::is_partial_and_unheld)
 }
 

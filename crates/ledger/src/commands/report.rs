@@ -89,7 +89,7 @@ impl PendingHistoryEntry {
             // Track tag moves only for models and images. A package's tags point to its highest version, regardless of which version was
             // added last.
             if let Some(repository) = addition.item.repository()
-                && repository.mirror.preset().is_some_and(Preset::has_blobs)
+                && repository.mirror.has_movable_tags()
             {
                 for tag in tags().map(|tag| (repository.clone(), tag.name.clone())) {
                     if let Some(version) = version_of(catalog, &tag) {

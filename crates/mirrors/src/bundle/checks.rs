@@ -3,9 +3,8 @@ use std::collections::BTreeSet;
 
 use super::archive::MAX_ENTRY_BYTES;
 use super::error::{BundleError, truncate_for_message};
-use crate::record::{
-    ArtifactRecord, ArtifactShape, MAX_ALIASES, is_safe_path, is_safe_relative_path,
-};
+use crate::preset::Family;
+use crate::record::{ArtifactRecord, MAX_ALIASES, is_safe_path, is_safe_relative_path};
 
 /// Maximum number of branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
@@ -56,7 +55,7 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     // Reject signatures and referrers on a model or package, because they can only come from an image's manifests.
     let mut attachments = record.signatures.keys().chain(record.referrers.keys());
     attachments.try_for_each(|attachment| {
-        require(record.kind.shape() == ArtifactShape::Image, "a signature", attachment)
+        require(record.kind.family() == Family::Image, "a signature", attachment)
     })?;
     let mut seen_names = BTreeSet::new();
     record.files.iter().try_for_each(|file| {

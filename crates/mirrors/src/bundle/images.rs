@@ -4,9 +4,10 @@
 //! to.
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::preset::Family;
 use crate::preset::parse_host;
+use crate::record::ArtifactRecord;
 use crate::record::image::subject_of_tag;
-use crate::record::{ArtifactRecord, ArtifactShape};
 
 /// Expands a short image name as Docker and Kubernetes do, such as `alpine` to `docker.io/library/alpine`.
 pub(super) fn full_name(name: &str) -> String {
@@ -35,7 +36,7 @@ pub(super) fn attach_referrers<E>(
         }
     }
     let mut attached_subjects = BTreeSet::new();
-    for image in artifacts.iter_mut().filter(|record| record.kind.shape() == ArtifactShape::Image) {
+    for image in artifacts.iter_mut().filter(|record| record.kind.family() == Family::Image) {
         // Iterate by index, because the loop appends each referrer's files to `image.files`. The new files must be visited too, since a
         // referrer may itself be signed.
         for index in 0..usize::MAX {
@@ -63,7 +64,7 @@ pub(super) fn attach_referrers<E>(
 /// Returns the digest of the image manifest that `record` is attached to, if `record` is a signature or another OCI referrer. A referrer
 /// with an ordinary tag counts as a separate artifact, so it yields `None`.
 fn subject_of(record: &ArtifactRecord) -> Option<String> {
-    match record.tags.first().filter(|_| record.kind.shape() == ArtifactShape::Image) {
+    match record.tags.first().filter(|_| record.kind.family() == Family::Image) {
         Some(tag) => subject_of_tag(tag),
         None => Some(record.referrers.get(&record.version)?.subject.clone()),
     }

@@ -17,8 +17,9 @@ use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
 use crate::digest::Algorithm;
+use crate::preset::Family;
 use crate::record::image::OCI_INDEX;
-use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Referrer};
+use crate::record::{ArtifactRecord, RecordKind, RecordedFile, Referrer};
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
@@ -320,7 +321,7 @@ impl LayoutReader {
                 )?,
             };
             check(&artifact)?;
-            if artifact.kind.shape() == ArtifactShape::Model {
+            if artifact.kind.family() == Family::Hub {
                 charge_folders(&mut budget, &artifact)?;
             }
             artifacts.push(artifact);
@@ -438,7 +439,7 @@ impl LayoutReader {
         charge_files(budget, charged)?;
         let mut artifact: ArtifactRecord = parse(&document_name, bytes)?;
         charge_files(budget, artifact.files.len().saturating_sub(charged) + artifact.tags.len())?;
-        if artifact.kind.shape() == ArtifactShape::Image {
+        if artifact.kind.family() == Family::Image {
             return Err(BundleError::malformed(
                 &document_name,
                 "an image has no such configuration",

@@ -21,7 +21,8 @@ use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
 use crate::hub::HubRequest;
-use crate::record::{ArtifactRecord, ArtifactShape};
+use crate::preset::Family;
+use crate::record::ArtifactRecord;
 
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
@@ -71,10 +72,10 @@ impl LayoutWriter {
             let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))
         });
-        let config_type = match artifact.kind.shape() {
+        let config_type = match artifact.kind.family() {
             _ if !artifact.is_own => CONFIG_TYPE,
-            ArtifactShape::Model => OWN_MODEL_TYPE,
-            ArtifactShape::Package | ArtifactShape::Image => OWN_PACKAGE_TYPE,
+            Family::Hub => OWN_MODEL_TYPE,
+            Family::Package(_) | Family::Image => OWN_PACKAGE_TYPE,
         };
         let config = self.add_document(to_sorted_json(&artifact)?);
         let manifest = ImageManifestBuilder::default()

@@ -186,8 +186,8 @@ impl<'a> ListingScanner<'a> {
                 self.file = Some(entry.into());
                 return Ok(());
             }
-            HubQuery::Info { has_blobs } if entry.is_file() => {
-                entry.to_sibling_json(self.siblings.remove(&entry.path), *has_blobs)
+            HubQuery::Info { with_digests } if entry.is_file() => {
+                entry.to_sibling_json(self.siblings.remove(&entry.path), *with_digests)
             }
             HubQuery::Paths(paths) if paths.contains(&entry.path) => serde_json::to_string(&entry)?,
             HubQuery::Tree { is_recursive, .. } => {
@@ -350,10 +350,10 @@ impl ListEntry {
     }
 
     /// Formats this file as an element of `siblings`, the file list in the repository metadata. `hub_sibling` is the hub's own element for
-    /// the file, if known. `has_blobs` adds the file's size and digests.
-    fn to_sibling_json(&self, hub_sibling: Option<Value>, has_blobs: bool) -> String {
+    /// the file, if known. `with_digests` adds the file's size and digests.
+    fn to_sibling_json(&self, hub_sibling: Option<Value>, with_digests: bool) -> String {
         let mut sibling = hub_sibling.unwrap_or_else(|| json!({ "rfilename": self.path }));
-        if has_blobs {
+        if with_digests {
             sibling["size"] = json!(self.size);
             sibling["blobId"] = json!(self.oid);
             if let Some(LfsMetadata { oid, size, pointer_size, .. }) = &self.lfs {

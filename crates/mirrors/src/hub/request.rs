@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
 use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
-use crate::preset::{Preset, UpstreamLocation, header, no_store_response, percent_decode};
+use crate::preset::{Family, Preset, UpstreamLocation, header, no_store_response, percent_decode};
 
 pub(super) const ERROR_CODE_HEADER: &str = "x-error-code";
 /// The `x-error-code` value for a missing file or folder in an accessible repository.
@@ -39,7 +39,7 @@ pub enum HubQuery {
     /// The repository's metadata.
     Info {
         /// Whether the response must include each file's size and digests (`?blobs=true`).
-        has_blobs: bool,
+        with_digests: bool,
     },
     /// The list of the repository's branches.
     Refs,
@@ -63,7 +63,7 @@ impl HubRequest {
     /// Parses the path and query in `location`. Returns `None` if a file listing cannot answer the request. The caller must have checked
     /// that `preset` treats the request as cacheable or as a read-only `POST`.
     pub fn of(preset: &dyn Preset, location: &UpstreamLocation) -> Option<Self> {
-        if !preset.is_hub() {
+        if preset.family() != Family::Hub {
             return None;
         }
         let segments: Vec<_> = location.path.split('/').collect();
@@ -173,7 +173,7 @@ fn parse_api_request<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, 
     let is_set = |name| {
         parameters(query, name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     };
-    let info = HubQuery::Info { has_blobs: is_set("blobs") };
+    let info = HubQuery::Info { with_digests: is_set("blobs") };
     Some(match segments {
         [] => (HubRequest::MAIN, info),
         ["revision", revision] => (*revision, info),

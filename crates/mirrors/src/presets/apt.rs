@@ -3,7 +3,9 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::index_table::{IndexFormat, RowScanner, scan_file_prefix, scan_lines, text_of};
 use crate::lookup::{IndexEntry, Search};
-use crate::preset::{Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode};
+use crate::preset::{
+    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
+};
 use crate::resource::{FreshnessClass, Resource};
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile, PathAction};
@@ -41,9 +43,15 @@ const PACKAGES_GZ: IndexFormat =
 #[derive(Debug)]
 pub(super) struct Apt;
 
+impl PackageKind for Apt {}
+
 impl Preset for Apt {
     fn about(&self) -> &'static PresetInfo {
         const { &PresetInfo::registry("apt", "/apt/", "`apt-cache policy` prints it") }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {

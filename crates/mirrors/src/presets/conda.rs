@@ -3,7 +3,9 @@
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::RepodataFormat;
-use crate::preset::{Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode};
+use crate::preset::{
+    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
+};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -14,6 +16,8 @@ const INDEX_SUFFIXES: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz
 #[derive(Debug)]
 pub(super) struct Conda;
 
+impl PackageKind for Conda {}
+
 impl Preset for Conda {
     fn about(&self) -> &'static PresetInfo {
         const {
@@ -23,6 +27,10 @@ impl Preset for Conda {
                 "`conda config --show channel_alias` prints it",
             )
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
@@ -52,8 +60,8 @@ impl Preset for Conda {
         formats.find_map(|(suffix, format)| name.ends_with(suffix).then_some(format))
     }
 
-    fn has_channels(&self) -> bool {
-        true
+    fn split_channel<'a>(&self, name: &'a str) -> Option<(&'a str, &'a str)> {
+        name.rsplit_once('/')
     }
 
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {

@@ -9,7 +9,7 @@ use crate::document::Rewrite;
 use crate::document::parse_bounded;
 use crate::index_table::{IndexFormat, scan_lines};
 use crate::lookup::{IndexEntry, IndexLookup, Search, search_document};
-use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
+use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, percent_decode};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, PathAction};
@@ -50,6 +50,8 @@ struct Release {
     cksum: String,
 }
 
+impl PackageKind for Crates {}
+
 impl Preset for Crates {
     fn about(&self) -> &'static PresetInfo {
         const {
@@ -59,6 +61,10 @@ impl Preset for Crates {
                 "it follows sparse+ in .cargo/config.toml, or for the default registry in the chapter Registry Index of the Cargo Book",
             )
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {

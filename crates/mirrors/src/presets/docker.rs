@@ -10,8 +10,8 @@ use serde_json::json;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::preset::{
-    Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, file_name, header,
-    parse_host, percent_decode, with_trailing_slash,
+    Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, file_name,
+    header, parse_host, percent_decode, with_trailing_slash,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::resource::{FreshnessClass, Resource, StorageForm};
@@ -43,6 +43,10 @@ impl Preset for Docker {
             has_large_files: true,
             kept_headers: &["docker-content-digest", "oci-filters-applied", "warning"],
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Image
     }
 
     fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {

@@ -1,7 +1,9 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::hub_path::is_valid_name;
-use crate::preset::{Preset, PresetInfo, UpstreamLocation, UpstreamService, percent_decode};
+use crate::preset::{
+    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, UpstreamService, percent_decode,
+};
 use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -13,6 +15,8 @@ const NON_OWNER_SEGMENTS: [&str; 7] =
 #[derive(Debug)]
 pub(super) struct GitHub;
 
+impl PackageKind for GitHub {}
+
 impl Preset for GitHub {
     fn about(&self) -> &'static PresetInfo {
         &PresetInfo {
@@ -23,6 +27,10 @@ impl Preset for GitHub {
             has_large_files: false,
             kept_headers: &[],
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {

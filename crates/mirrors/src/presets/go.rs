@@ -1,6 +1,6 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
-use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
+use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, percent_decode};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 
@@ -10,9 +10,15 @@ const MAX_PARENTS: usize = 16;
 #[derive(Debug)]
 pub(super) struct Go;
 
+impl PackageKind for Go {}
+
 impl Preset for Go {
     fn about(&self) -> &'static PresetInfo {
         const { &PresetInfo::registry("go", "/go/", "it is the first URL that `go env GOPROXY` prints") }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {

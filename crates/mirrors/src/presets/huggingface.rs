@@ -12,7 +12,7 @@ use crate::hub_path::{
 };
 use crate::lfs::LfsObject;
 use crate::preset::{
-    Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
+    Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
     no_store_response, percent_decode,
 };
 use crate::read_only::ReadOnlyPost;
@@ -59,6 +59,10 @@ impl Preset for HuggingFace {
                 "x-xet-hash",
             ],
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Hub
     }
 
     fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {

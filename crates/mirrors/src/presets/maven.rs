@@ -8,7 +8,8 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{IndexEntry, IndexLookup, search_document};
 use crate::preset::{
-    Preset, PresetInfo, UpstreamLocation, file_name, header, parent, percent_decode,
+    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name, header, parent,
+    percent_decode,
 };
 use crate::resource::Resource;
 use crate::sha256::Sha256;
@@ -22,6 +23,8 @@ const METADATA: &str = "maven-metadata.xml";
 #[derive(Debug)]
 pub(super) struct Maven;
 
+impl PackageKind for Maven {}
+
 impl Preset for Maven {
     fn about(&self) -> &'static PresetInfo {
         const {
@@ -34,6 +37,10 @@ impl Preset for Maven {
                 )
             }
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {

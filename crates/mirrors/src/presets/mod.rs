@@ -15,7 +15,9 @@ pub(crate) mod pypi;
 mod pypi_table;
 
 pub(crate) use self::docker::OLLAMA;
+use crate::preset::Family;
 use crate::preset::Preset;
+use crate::record::RecordKind;
 
 /// All presets, in the order in which messages list them.
 pub static PRESETS: [&dyn Preset; 10] = [
@@ -34,4 +36,21 @@ pub static PRESETS: [&dyn Preset; 10] = [
 /// Finds a preset by name, ignoring case.
 pub fn find_preset(name: &str) -> Option<&'static dyn Preset> {
     PRESETS.into_iter().find(|preset| preset.about().name.eq_ignore_ascii_case(name))
+}
+
+impl RecordKind {
+    /// The preset of the mirrors that have such records.
+    pub fn preset(self) -> &'static dyn Preset {
+        match self {
+            Self::HuggingFace => &huggingface::HuggingFace,
+            Self::Docker => &docker::Docker,
+            Self::PyPi => &pypi::PyPi,
+            Self::Npm => &npm::Npm,
+        }
+    }
+
+    /// The family of [`Self::preset`].
+    pub fn family(self) -> Family {
+        self.preset().family()
+    }
 }

@@ -8,10 +8,11 @@ use crate::digest::is_hex;
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search, search_document};
 use crate::preset::{
-    Origin, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, no_store_response,
-    percent_decode,
+    Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name,
+    forbidden, no_store_response, percent_decode,
 };
 use crate::read_only::ReadOnlyPost;
+use crate::record::RecordKind;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -22,11 +23,25 @@ const ACCEPT_ABBREVIATED: &str =
     "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
 
 #[derive(Debug)]
-pub(super) struct Npm;
+pub(crate) struct Npm;
+
+impl PackageKind for Npm {
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::Npm)
+    }
+
+    fn installs(&self) -> Option<&'static dyn InstallRules> {
+        Some(&Self)
+    }
+}
 
 impl Preset for Npm {
     fn about(&self) -> &'static PresetInfo {
         const { &PresetInfo::registry("npm", "/npm/", "`npm config get registry` prints it") }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
@@ -216,10 +231,6 @@ impl Preset for Npm {
     fn search_in(&self, _index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
         parse_tarball_path(path)
             .map(|(name, version)| search_package(tarball_name(&name, &version)))
-    }
-
-    fn has_install_plans(&self) -> bool {
-        true
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {

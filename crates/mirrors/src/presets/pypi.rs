@@ -7,10 +7,11 @@ use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search};
 use crate::preset::{
-    Origin, PLAIN_TEXT, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, parent,
-    percent_decode, plain_version, with_trailing_slash,
+    Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name,
+    forbidden, parent, percent_decode, plain_version, with_trailing_slash,
 };
 use crate::read_only::ReadOnlyPost;
+use crate::record::RecordKind;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -30,6 +31,12 @@ const ANY_PROJECT: &str = "";
 #[derive(Debug)]
 pub(super) struct PyPi;
 
+impl PackageKind for PyPi {
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::PyPi)
+    }
+}
+
 impl Preset for PyPi {
     fn about(&self) -> &'static PresetInfo {
         const {
@@ -42,6 +49,10 @@ impl Preset for PyPi {
                 )
             }
         }
+    }
+
+    fn family(&self) -> Family {
+        Family::Package(&Self)
     }
 
     fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {

@@ -27,7 +27,7 @@ mod stored;
 
 pub use crate::document::parse_bounded;
 pub use crate::entry::ServiceEntry;
-pub use crate::kind::{ArtifactShape, RecordKind};
+pub use crate::kind::RecordKind;
 pub(crate) use artifact::MAX_ALIASES;
 pub use artifact::{ArtifactRecord, RecordedFile, Referrer};
 pub use card::{CardError, card_description};
@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn each_kind_has_the_name_of_a_preset() {
         for kind in RecordKind::ALL {
-            assert!(crate::presets::find_preset(kind.name()).is_some(), "{kind:?}");
+            assert_eq!(kind.preset().about().name, kind.name());
+            assert_eq!(kind.preset().record_kind(), Some(*kind));
         }
     }
 }

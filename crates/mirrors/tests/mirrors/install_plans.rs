@@ -1,12 +1,16 @@
 //! What a plan guesses from audits and documents, and how far it runs ahead of its client.
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
-use straightway_mirrors::{Guess, InstallItem, InstallPlan};
+use straightway_mirrors::{Guess, InstallItem, InstallPlan, find_preset};
 
 use crate::table::read_table;
 
+fn item_at(path: &str, accept: &'static str) -> Option<InstallItem> {
+    find_preset("npm")?.family().installs()?.item_at(path, accept)
+}
+
 fn item(path: &str) -> InstallItem {
-    InstallItem::at(path, "short").unwrap()
+    item_at(path, "short").unwrap()
 }
 
 fn guesses(plan: &mut InstallPlan) -> Vec<Guess> {
@@ -14,7 +18,7 @@ fn guesses(plan: &mut InstallPlan) -> Vec<Guess> {
 }
 
 fn paths(plan: &mut InstallPlan) -> Vec<String> {
-    guesses(plan).iter().map(|guess| guess.item.path()).collect()
+    guesses(plan).iter().map(|guess| guess.item.path().to_owned()).collect()
 }
 
 fn audit(plan: &mut InstallPlan, count: usize, more: &Value) {
@@ -45,7 +49,7 @@ fn after_root(dependencies: &Value) -> (InstallPlan, Vec<Guess>) {
     plan.note_request(&item("app/-/app-1.0.0.tgz"));
     let optional: Map<_, _> = (0..8).map(|number| (format!("o{number}"), json!("1"))).collect();
     for name in optional.keys() {
-        plan.note_request(&InstallItem::at(name, "application/json").unwrap());
+        plan.note_request(&item_at(name, "application/json").unwrap());
     }
     let [root] = guesses(&mut plan).try_into().unwrap();
     let version = json!({ "dist": { "tarball": "/app-1.0.0.tgz" }, "dependencies": dependencies, "optionalDependencies": optional });
@@ -144,7 +148,7 @@ proptest! {
             let path = guess.item.path();
             prop_assert!(!path.contains(['?', '#']) && !path.starts_with("-/"));
             prop_assert!(path.split('/').all(|segment| !matches!(segment, "" | "." | "..")));
-            prop_assert_eq!(InstallItem::at(&path, "short"), Some(guess.item));
+            prop_assert_eq!(item_at(&path, "short"), Some(guess.item));
         }
     }
 }

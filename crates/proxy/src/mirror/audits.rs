@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderMap, Method};
-use straightway_mirrors::{Audit, DocumentFilter, Preset};
+use straightway_mirrors::{Audit, DocumentFilter, Family};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -26,8 +26,7 @@ impl MirrorService {
     pub(crate) fn filters_audit(&self, request: &ProxyRequest) -> bool {
         let path = request.original.path_and_query.path();
         request.method == Method::POST
-            && request.preset().is_some_and(Preset::has_install_plans)
-            && Audit::is_at(path)
+            && request.family().and_then(Family::installs).is_some_and(|rules| rules.is_audit(path))
             && self.may_have_own_names(&request.route)
     }
 

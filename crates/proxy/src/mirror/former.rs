@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CACHE_STATUS;
-use straightway_mirrors::Digest;
+use straightway_mirrors::{Digest, Family};
 
 use super::fields::CONTENT_HEADERS;
 use super::keys::{self, select_headers};
@@ -100,8 +100,10 @@ pub(super) async fn headers_matching_redirect(
     request: &ProxyRequest,
     redirect: &HeaderMap,
 ) -> Option<HeaderMap> {
-    let redirect_digest =
-        request.preset().filter(|preset| preset.is_hub())?.promised_digest(redirect)?;
+    let redirect_digest = request
+        .preset()
+        .filter(|preset| preset.family() == Family::Hub)?
+        .promised_digest(redirect)?;
     let store = mirrors.store.uncounted();
     let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
     let cached_headers = stored.head.headers();

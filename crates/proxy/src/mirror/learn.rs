@@ -16,7 +16,7 @@ use futures_util::future::{BoxFuture, join};
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Digest, FreshnessClass, HubRepository, HubRequest, Preset};
+use straightway_mirrors::{Digest, Family, FreshnessClass, HubRepository, HubRequest, Preset};
 
 use super::former;
 use super::hub_documents::OnMissingPage;
@@ -158,7 +158,7 @@ impl MirrorService {
             }
             // Revoke only the image's manifests and blobs. The folder of the image `app` may also contain `app/worker`, which has its own
             // access rights.
-            (None, Some(image)) if preset.has_blobs() && !preset.is_hub() => {
+            (None, Some(image)) if preset.family() == Family::Image => {
                 vec![format!("{image}manifests/"), format!("{image}blobs/")]
             }
             (None, Some(repository)) => vec![repository.to_owned()],
@@ -166,7 +166,7 @@ impl MirrorService {
         };
         let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
         let ends = reader.key_suffixes(&path_of(request, mirror_request), MirrorStep::Name);
-        let hub_root = preset.is_hub().then(|| located.root.clone());
+        let hub_root = (preset.family() == Family::Hub).then(|| located.root.clone());
         self.cache.revoke(Revocation { prefixes, ends, hub_root }).await;
     }
 }

@@ -27,9 +27,9 @@ impl MirrorReader<'_> {
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
         let mut description = None;
-        if let HubQuery::Info { has_blobs } = request.question {
+        if let HubQuery::Info { with_digests } = request.question {
             description = match Box::pin(self.description(request, &commit)).await {
-                Some(stored) if !has_blobs => return Some(stored),
+                Some(stored) if !with_digests => return Some(stored),
                 Some(stored) => description_in(stored.body().as_bytes(), &commit),
                 None => Box::pin(self.recorded_description(request, &commit)).await,
             };

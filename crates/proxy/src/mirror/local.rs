@@ -50,7 +50,7 @@ pub(crate) fn refuse(request: &ProxyRequest, message: &str) -> MirrorResult {
     let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
     let phrase =
         "Forbidden: ".chars().chain(message.chars().take(MAX_REASON_PHRASE_CHARS).map(printable));
-    if !preset.has_blobs()
+    if preset.family().is_package()
         && let Ok(phrase) = ReasonPhrase::try_from(phrase.collect::<String>())
     {
         refusal.extensions_mut().insert(phrase);

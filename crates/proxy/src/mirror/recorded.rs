@@ -11,7 +11,9 @@ use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{
     ArtifactRecord, RecordKind, RecordReason, RecordedFile, StoredRecord, TagTarget,
 };
-use straightway_mirrors::{ArtifactName, Digest, HubRepository, StorageForm, UpstreamLocation};
+use straightway_mirrors::{
+    ArtifactName, Digest, Family, HubRepository, StorageForm, UpstreamLocation,
+};
 
 use super::reader::{MirrorReader, NodePath};
 use super::steps::StepSource;
@@ -42,7 +44,7 @@ impl<'a> RecordReader<'a> {
     ) -> Option<Self> {
         let preset = reader.client_request.preset()?;
         let source = reader.mirrors.cache.record_source()?;
-        let kind = RecordKind::of(preset.about().name)?;
+        let kind = preset.record_kind()?;
         let subject = preset.subject(location)?;
         let repository = subject.repository;
         let version = subject.version;
@@ -297,7 +299,7 @@ impl<'a> RecordReader<'a> {
         {
             let model = HubRepository::from_name(name);
             let root = &self.root;
-            if self.name.kind.is_hub() {
+            if self.name.kind.family() == Family::Hub {
                 prefixes.extend(
                     [model.api_path(), model.files_path()].map(|path| format!("{root}{path}")),
                 );

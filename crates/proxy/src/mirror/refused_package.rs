@@ -105,7 +105,7 @@ impl RefusedPackage<'_> {
     }
 
     fn usual_page(&self) -> Option<NodePath> {
-        let kind = RecordKind::of(self.preset.about().name)?;
+        let kind = self.preset.record_kind()?;
         let record = ArtifactRecord::new(kind, self.name.clone()?, String::new());
         self.reader.locate(&kind.rules().list_path(&record)?)
     }

@@ -3,7 +3,7 @@
 //! The node follows the service's redirect, and stores the content under the former name. So each response states the present name, and the
 //! rules of each tier judge it.
 use http::{HeaderValue, Response, StatusCode};
-use straightway_mirrors::{HubRepository, HubRequest, Preset, UpstreamLocation};
+use straightway_mirrors::{Family, HubRepository, HubRequest, Preset, UpstreamLocation};
 
 use super::reader::MirrorReader;
 use super::recorded::RecordReader;
@@ -48,7 +48,9 @@ impl MirrorReader<'_> {
         let route = &self.client_request.route;
         let headers = answer.map(|(head, _)| head.headers());
         let stated = headers.and_then(|headers| headers.get(PRESENT_NAME_HEADER)).cloned();
-        let Some(hub) = route.preset().filter(|preset| preset.is_hub()) else { return stated };
+        let Some(hub) = route.preset().filter(|preset| preset.family() == Family::Hub) else {
+            return stated;
+        };
         // Imported and generated responses state no name, nor do those from before the renaming.
         let known_names = &self.mirrors.redirects.present_names;
         let key = (route.name(), hub.subject(place)?.repository);

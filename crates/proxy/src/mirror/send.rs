@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use http::header::{CONTENT_LENGTH, HOST, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
-use straightway_mirrors::Preset;
+use straightway_mirrors::Family;
 
 use super::centre_probe::{is_origin_centre, send_and_detect_centre};
 use super::fields::has_passed_node;
@@ -146,8 +146,7 @@ impl<'a> ServiceCall<'a> {
         }
         // The hub may sign a link for the requested range alone, so only its storage gets to see the range.
         let mut headers = request_headers.clone();
-        let Some(range) =
-            headers.remove(RANGE).filter(|_| route.preset().is_some_and(Preset::is_hub))
+        let Some(range) = headers.remove(RANGE).filter(|_| route.family() == Some(Family::Hub))
         else {
             return Ok(None);
         };

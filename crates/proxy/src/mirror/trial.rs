@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use http::header::ACCEPT;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use straightway_caching::Failure;
-use straightway_mirrors::StorageForm;
+use straightway_mirrors::{Family, StorageForm};
 
 use super::keys::{KeyScope, key_suffixes};
 use super::lists::ACCEPT_TABLE;
@@ -68,7 +68,7 @@ impl MirrorService {
         let headers = HeaderMap::from_iter(
             route
                 .preset()
-                .filter(|preset| preset.is_hub())
+                .filter(|preset| preset.family() == Family::Hub)
                 .map(|_| (ACCEPT, HeaderValue::from_static(ACCEPT_TABLE))),
         );
         let request = Arc::new(ProxyRequest::new(

@@ -11,6 +11,7 @@ use http::header::{AUTHORIZATION, RANGE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use parking_lot::Mutex;
 use straightway_caching::CACHE_STATUS;
+use straightway_mirrors::Family;
 use tokio::time::Instant;
 
 use crate::bounded_table::BoundedTable;
@@ -331,11 +332,14 @@ impl QuotaBucket {
     fn of(request: &ProxyRequest) -> Self {
         let path = request.target.path_and_query.path();
         match request.preset() {
-            Some(preset) if preset.is_hub() => {
+            Some(preset) if preset.family() == Family::Hub => {
                 let is_file = path.contains("/resolve/") || path.contains("/resolve-cache/");
                 if is_file { Self::HubFiles } else { Self::Other }
             }
-            Some(preset) if preset.has_blobs() && path.rsplit('/').nth(1) == Some("manifests") => {
+            Some(preset)
+                if preset.family() == Family::Image
+                    && path.rsplit('/').nth(1) == Some("manifests") =>
+            {
                 Self::Manifests
             }
             _ => Self::Other,

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use http::header::{ETAG, LINK};
 use http::{HeaderMap, StatusCode};
-use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, HubRequest, find_preset};
 
 use super::question::{
@@ -101,7 +100,7 @@ impl LocalCache {
                 return;
             };
             // Count every key of a package mirror as a per-URL entry, because a package file may be stored without a separate name entry.
-            let is_name = form == KeyForm::Name || !name.kind.has_blobs();
+            let is_name = form == KeyForm::Name || !name.kind.family().shares_blobs();
             if form == KeyForm::Blob
                 || is_for_unkept_names && (!is_name || self.store().is_kept_anywhere(key))
             {
@@ -235,11 +234,8 @@ pub fn address_of(route: &Route) -> String {
 /// Returns a substring that occurs in every cache key of the repositories matching `name`, or `""`. It is a cheap prefilter, much faster
 /// than parsing the repository from each key.
 fn key_substring_of(name: &ArtifactName) -> &str {
-    let last_segment = name
-        .repository
-        .rsplit('/')
-        .next()
-        .filter(|_| RecordKind::of(name.kind.about().name).is_some());
+    let last_segment =
+        name.repository.rsplit('/').next().filter(|_| name.kind.record_kind().is_some());
     let words =
         last_segment.unwrap_or_default().split(|letter: char| !letter.is_ascii_alphanumeric());
     // Use no filter for a name prefix, because it may match a registry or namespace that does not appear in the keys.

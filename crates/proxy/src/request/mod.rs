@@ -26,7 +26,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, Uri};
 use straightway_caching::{
     NotStored, Policy, RequestDirectives, RequestHead, ResponseHead, Stored,
 };
-use straightway_mirrors::{Hasher, Preset};
+use straightway_mirrors::{Family, Hasher, Preset};
 
 pub use self::client::ClientInfo;
 pub use self::range_client::RangeClient;
@@ -135,7 +135,7 @@ impl ProxyRequest {
         if route.preset().is_some() && headers.contains_key(REQUESTER_VERIFIES_HEADER) {
             client.range_client = RangeClient::Verifier;
         }
-        if route.preset().is_some_and(Preset::is_hub) {
+        if route.family() == Some(Family::Hub) {
             s3_signature::remove(&route, &method, &mut uri, &mut headers);
         }
         let stripe_role =
@@ -315,6 +315,11 @@ impl ProxyRequest {
     /// The preset of the request's route, if that is a mirror.
     pub(crate) fn preset(&self) -> Option<&'static dyn Preset> {
         self.route.settings.mirror.as_ref().map(|mirror| mirror.preset)
+    }
+
+    /// The family of [`Self::preset`].
+    pub(crate) fn family(&self) -> Option<Family> {
+        self.route.family()
     }
 
     /// Whether this is a mirror's request for a body that several URLs or users may share.

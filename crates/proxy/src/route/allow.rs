@@ -4,8 +4,7 @@ use std::str::FromStr;
 
 use http::Uri;
 use http::uri::{Authority, Scheme};
-use straightway_mirrors::UpstreamService;
-use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::{Family, UpstreamService};
 
 use super::hosts::{AllowedHost, HostPattern};
 use super::settings::{OriginAddress, RouteSettings};
@@ -44,8 +43,8 @@ impl RouteSettings {
 
     /// Whether this is an offline mirror of images. It contacts no host, so it needs no list of registries.
     pub(super) fn serves_any_registry(&self) -> bool {
-        let kind = || RecordKind::of(self.mirror.as_ref()?.preset.about().name);
-        self.offline && kind() == Some(RecordKind::Docker)
+        self.offline
+            && self.mirror.as_ref().is_some_and(|mirror| mirror.preset.family() == Family::Image)
     }
 
     /// Whether `host` is one of the built-in hosts of the route's mirror.

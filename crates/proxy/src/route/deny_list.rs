@@ -49,7 +49,7 @@ impl DenyList {
         if !entry.is_ascii()
             || entry.len() > 2 * MAX_SHOWN_CHARS
             || entry.starts_with(['"', '\''])
-            || kind.is_some_and(|kind| kind.about().name != preset.about().name)
+            || kind.is_some_and(|kind| kind.family() != preset.family())
         {
             let shown: String = entry.chars().take(MAX_SHOWN_CHARS).collect();
             let kind = preset.about().name;

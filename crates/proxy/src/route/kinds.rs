@@ -1,5 +1,5 @@
 //! Looks up mirrors by service type, such as `pypi` in the artifact name `pypi:PROJECT`.
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Family, Preset};
 
 use super::{Route, Routes};
 
@@ -22,7 +22,7 @@ impl Routes {
     /// prefixes. For other kinds, they are `http://` and `https://`, because files may come from any server.
     pub(crate) fn key_prefixes_of(&self, kind: &'static dyn Preset) -> Vec<String> {
         // Image layers and packages may come from any server, so match every URL.
-        if !kind.is_hub() {
+        if kind.family() != Family::Hub {
             return ["http://", "https://"].map(str::to_owned).into();
         }
         let mut roots: Vec<_> = self.mirrors_of(kind).into_iter().map(|(_, root)| root).collect();
@@ -36,5 +36,10 @@ impl Route {
     /// The kind of service, if the route is a mirror.
     pub fn preset(&self) -> Option<&'static dyn Preset> {
         self.settings.mirror.as_ref().map(|mirror| mirror.preset)
+    }
+
+    /// The family of [`Self::preset`].
+    pub fn family(&self) -> Option<Family> {
+        self.preset().map(Preset::family)
     }
 }

@@ -178,7 +178,7 @@ impl RouteSettings {
             origin_path,
             has_default_origin,
             xet_from: None,
-            fetch_ahead: preset.has_install_plans(),
+            fetch_ahead: preset.family().installs().is_some(),
             rules: None,
         });
         route.policy.default_lifetime = Some(DEFAULT_TTL);

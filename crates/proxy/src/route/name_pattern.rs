@@ -77,7 +77,7 @@ impl NamePattern {
         input: &str,
     ) -> Result<Self, String> {
         // A tag is only one of the ways to an image or a model, so a rule for it would not hold.
-        if preset.has_blobs() {
+        if !preset.family().is_package() {
             return Self::new(preset, origin, input);
         }
         let input = input.trim();
@@ -104,7 +104,7 @@ impl NamePattern {
 
     /// Whether comparing [`Self::name`] with each of [`Candidate::names`] decides [`Self::denies`].
     pub(super) fn is_literal(&self, preset: &dyn Preset) -> bool {
-        let has_channel = preset.has_channels() && self.name.contains('/');
+        let has_channel = preset.split_channel(&self.name).is_some();
         self.matcher.is_none() && !self.is_at_origin && !has_channel
     }
 
@@ -112,8 +112,7 @@ impl NamePattern {
     /// the channel's files. `CHANNEL/*` does not, or it would deny the files of all other channels.
     pub(super) fn denies(&self, candidate: &Candidate<'_>) -> bool {
         if !candidate.is_at_origin
-            && candidate.preset.has_channels()
-            && let Some((channel, pattern)) = self.name.rsplit_once('/')
+            && let Some((channel, pattern)) = candidate.preset.split_channel(&self.name)
             && pattern != WILDCARD_PLACEHOLDER
             && let Some(package) = candidate.names().last()
             && self.matches(&Candidate { name: format!("{channel}/{package}"), ..*candidate })

@@ -1,7 +1,7 @@
 //! Recognizes a mirror's read-only `POST` requests, and other requests specific to model hubs.
 use http::{Method, Uri};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::{LfsObject, ReadOnlyPost, XET_THRESHOLD_BYTES};
+use straightway_mirrors::{Family, LfsObject, ReadOnlyPost, XET_THRESHOLD_BYTES};
 
 use super::Route;
 
@@ -42,7 +42,8 @@ impl Route {
     /// Returns the size in bytes above which files are offered through Xet, Hugging Face's chunked download protocol. Returns `None` if the
     /// route is not a model hub mirror.
     pub fn xet_threshold(&self) -> Option<u64> {
-        let mirror = self.settings.mirror.as_ref().filter(|mirror| mirror.preset.is_hub())?;
+        let mirror =
+            self.settings.mirror.as_ref().filter(|mirror| mirror.preset.family() == Family::Hub)?;
         Some(mirror.xet_from.unwrap_or(XET_THRESHOLD_BYTES))
     }
 }

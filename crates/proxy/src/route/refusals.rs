@@ -76,7 +76,7 @@ impl Route {
     pub(crate) fn filters_versions(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| {
             mirror.rules.as_ref().is_some_and(|rules| rules.min_age.is_some() || self.has_denials())
-                && mirror.preset.has_index_pages()
+                && mirror.preset.family().package().is_some_and(|kind| kind.stored_kind().is_some())
         })
     }
 
@@ -115,8 +115,7 @@ impl Route {
         !method.is_safe()
             && self.preset().is_some_and(|preset| {
                 let place = UpstreamLocation { host: None, path: path.to_owned(), query: None };
-                RecordKind::of(preset.about().name) == Some(RecordKind::PyPi)
-                    || preset.subject(&place).is_some()
+                preset.record_kind() == Some(RecordKind::PyPi) || preset.subject(&place).is_some()
             })
     }
 

@@ -5,7 +5,7 @@ use http::header::RETRY_AFTER;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use straightway_caching::structured::{members, split};
 use straightway_caching::{Timestamp, date};
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Family, Preset};
 
 /// Marks a 429 that stands for a hub's 402. Like all headers that have `ratelimit` in their name, it passes through other nodes.
 const ALLOWANCE_HEADER: HeaderName = HeaderName::from_static("straightway-ratelimit-allowance");
@@ -80,7 +80,7 @@ impl Quota {
 
 /// The status that `status` counts as at a mirror of `preset`. A hub answers 402 once an account has used up its downloads.
 pub(crate) fn counted_status(preset: Option<&dyn Preset>, status: StatusCode) -> StatusCode {
-    if status == StatusCode::PAYMENT_REQUIRED && preset.is_some_and(Preset::is_hub) {
+    if status == StatusCode::PAYMENT_REQUIRED && preset.map(Preset::family) == Some(Family::Hub) {
         StatusCode::TOO_MANY_REQUESTS
     } else {
         status

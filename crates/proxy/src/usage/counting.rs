@@ -237,7 +237,7 @@ impl<'a> UsageCounter<'a> {
 fn package_of(preset: &dyn Preset, url: &str, owner: KeyRoute<'_>) -> Option<String> {
     let subject = preset
         .subject(&place_of(url, owner.base, owner.is_elsewhere))
-        .filter(|_| !preset.has_blobs())?;
+        .filter(|_| !preset.family().shares_blobs())?;
     Some(format!("{}:{}", preset.about().name, subject.repository))
 }
 

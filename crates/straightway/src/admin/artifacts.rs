@@ -8,7 +8,7 @@ use http::Response;
 use straightway_artifacts::Requester;
 use straightway_artifacts::commands::KeptNames;
 use straightway_artifacts::inventory::Artifact;
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::usage::{
     RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,
 };
@@ -59,7 +59,9 @@ pub(super) async fn list(
     }
     let name = match name {
         // Expand an abbreviated revision, except for model hubs, where the list may show every commit with that prefix.
-        Some(name) if !name.kind.is_hub() => Some(node.artifacts.expand_revision(&name).await?),
+        Some(name) if name.kind.family() != Family::Hub => {
+            Some(node.artifacts.expand_revision(&name).await?)
+        }
         other => other,
     };
     let kept_versions = node.artifacts.keeps.versions();

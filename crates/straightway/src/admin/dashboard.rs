@@ -55,7 +55,7 @@ pub(super) fn file(path: &str) -> Option<Response<AdminBody>> {
 
 #[cfg(test)]
 mod tests {
-    use straightway_mirrors::record::{ArtifactShape, RecordKind};
+    use straightway_mirrors::record::RecordKind;
     use straightway_proxy::{ProxyCacheOutcome, Reason};
 
     #[test]
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_page_knows_each_kind_of_package() {
-        let packages = RecordKind::ALL.iter().filter(|kind| kind.shape() == ArtifactShape::Package);
+        let packages = RecordKind::ALL.iter().filter(|kind| kind.family().is_package());
         let mut names: Vec<_> = packages.map(|kind| kind.name()).collect();
         names.sort_unstable();
         let pattern = format!("/^({}):/", names.join("|"));

@@ -10,7 +10,7 @@ use straightway_artifacts::Requester;
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, ChoiceRequest, KeepRequest, LeaseRequest, MAX_REQUEST_BYTES,
 };
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -147,7 +147,7 @@ pub(super) async fn answer_choices(
     let parse_model = |name: &String| {
         name.parse::<ArtifactName>()
             .ok()
-            .filter(|name| name.kind.is_hub() && name.version.is_some())
+            .filter(|name| name.kind.family() == Family::Hub && name.version.is_some())
     };
     let names = names
         .iter()

@@ -1,7 +1,6 @@
 //! [`PublishingRoom`]: judges how close a node is to refusing a team's next release.
 use straightway_artifacts::human_bytes;
 use straightway_artifacts::keep::{KeepRoom, Remainder};
-use straightway_mirrors::record::ArtifactShape;
 use straightway_proxy::Route;
 
 use crate::state::NodeState;
@@ -54,7 +53,7 @@ impl PublishingRoom {
 pub(super) fn takes_uploads(node: &NodeState) -> bool {
     has_route(node, |route| {
         route.has_own_names()
-            && route.preset().and_then(ArtifactShape::of) == Some(ArtifactShape::Package)
+            && route.family().and_then(|family| family.package()?.stored_kind()).is_some()
     })
 }
 

@@ -1,6 +1,6 @@
 //! [`NameFilter`]: whether a key or a request belongs to a name, for `watch` and `top`.
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::{ArtifactName, Origin, Preset, UpstreamLocation};
+use straightway_mirrors::{ArtifactName, Family, Origin, Preset, UpstreamLocation};
 use straightway_proxy::Routes;
 
 /// The URL paths and cache key prefixes of all mirrors of one kind, as returned by `/api/resolve?kind=`.
@@ -56,7 +56,7 @@ impl NameFilter {
         });
         // The URL is not under a mirror's origin, so only the file's name can identify the artifact that it belongs to.
         let subject = external_place
-            .filter(|_| !self.name.kind.is_hub())
+            .filter(|_| self.name.kind.family() != Family::Hub)
             .and_then(|place| self.name.kind.subject(&place));
         subject.is_some_and(|subject| {
             (subject.version.is_some() || subject.file.is_some())

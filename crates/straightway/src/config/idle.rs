@@ -1,6 +1,5 @@
 //! Warns about valid settings that do not have the effect that their author expects.
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::ArtifactShape;
 
 use super::groups::Settings;
 use super::readers::stricter_mirrors;
@@ -41,7 +40,7 @@ fn shared_origin_warnings(settings: &Settings) -> Vec<(&'static str, String)> {
             let stricter = &routes[position];
             let Some(mirror) = &stricter.mirror else { continue };
             let has_own_names = mirror.rules.as_ref().is_some_and(|rules| !rules.own.is_empty());
-            if ArtifactShape::of(mirror.preset).is_some()
+            if mirror.preset.record_kind().is_some()
                 && (has_own_names || stricter.credentials.is_none())
                 && route.shares_origin_with(stricter)
             {

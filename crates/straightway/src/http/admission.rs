@@ -5,7 +5,7 @@ use http::header::{HOST, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
 use straightway_cluster::Cluster;
-use straightway_mirrors::{Preset, XET_FOLDER};
+use straightway_mirrors::{Family, XET_FOLDER};
 
 use super::authorize::{authorize, authorize_aliases, is_in_allow_clients};
 use super::client::ForwardedClient;
@@ -123,7 +123,7 @@ fn is_node_token_whoami(node: &NodeState, parts: &Parts) -> bool {
 fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
     matches!(parts.method, Method::GET | Method::HEAD)
         && is_member(&parts.headers, node.cluster())
-        && route_of(node, parts).and_then(|route| route.preset()).is_some_and(Preset::is_hub)
+        && route_of(node, parts).and_then(|route| route.family()) == Some(Family::Hub)
 }
 
 /// Returns the route that matches the request, or `None` if no route matches or the request is invalid.

@@ -10,7 +10,7 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Family, Preset};
 use tracing::Span;
 
 use super::body::Body;
@@ -167,7 +167,11 @@ async fn respond(
 
 /// Adds an `X-Error-Message` header to `problem` if the route mirrors a model hub, whose clients display that header.
 fn add_hub_error_header(problem: Problem, preset: Option<&dyn Preset>) -> Problem {
-    if preset.is_some_and(Preset::is_hub) { problem.with_message_header() } else { problem }
+    if preset.map(Preset::family) == Some(Family::Hub) {
+        problem.with_message_header()
+    } else {
+        problem
+    }
 }
 
 fn take_head(parts: &mut Parts) -> Parts {

@@ -2,8 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{HoldOwner, Item, ItemId, Ledger, MirrorId, RepositoryId};
-use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::{ArtifactShape, RecordKind};
+use straightway_mirrors::{ArtifactName, Family};
 
 use super::salvage;
 use crate::error::KeepError;
@@ -132,8 +131,7 @@ pub(super) fn select_from_stored(
 /// Returns a warning that names the kept content which bundles do not support, or `None` if there is no such content.
 pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
     let is_exportable = |name: &str| {
-        name.parse::<ArtifactName>()
-            .is_ok_and(|name| RecordKind::of(name.kind.about().name).is_some())
+        name.parse::<ArtifactName>().is_ok_and(|name| name.kind.record_kind().is_some())
     };
     let held_paths = ledger.paths().filter(|(_, item)| item.is_held());
     let mut names = held_paths
@@ -186,7 +184,7 @@ fn platform_of_index(
 /// Restricts `artifact` to the files, platforms and signatures that are kept (protected from eviction). Content that is cached only because
 /// a client pulled it is excluded.
 fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
-    if artifact.name.kind.is_hub() {
+    if artifact.name.kind.family() == Family::Hub {
         for file in artifact.files.iter_mut().filter(|file| !file.is_kept) {
             // Do not mark a `NeverFetched` file as deliberately omitted. It may be a selected file that is not kept because of a purge or a
             // partial import, and the model must not look complete without it.
@@ -210,7 +208,7 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     artifact.files = kept_files;
     // Retain missing layers, so that the image does not look complete. Skip this for a multi-platform image, where they may belong to
     // another platform that a client has only begun to pull.
-    if artifact.name.kind.has_blobs() && artifact.platforms.len() <= 1 {
+    if !artifact.name.kind.family().is_package() && artifact.platforms.len() <= 1 {
         artifact.files.extend(other_files.into_iter().filter(|file| file.missing.is_some()));
     }
 }
@@ -218,7 +216,7 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
 /// Replaces the artifact's branches and tags with those recorded in the ledger. Each exported tag then points to its newest kept
 /// (eviction-protected) version, even if the origin has since moved the tag.
 fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
-    if ArtifactShape::of(artifact.name.kind) == Some(ArtifactShape::Package) {
+    if !artifact.name.kind.family().has_movable_tags() {
         return;
     }
     let repository = repository_of(artifact);

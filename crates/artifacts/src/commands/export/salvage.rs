@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{ItemId, Ledger};
-use straightway_mirrors::HubRequest;
 use straightway_mirrors::package::describe_by_tarball;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, own_commit};
+use straightway_mirrors::{Family, HubRequest};
 use straightway_proxy::keep::KeepablePath;
 use tokio::task::spawn_blocking;
 
@@ -47,7 +47,7 @@ pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<Strin
         {
             artifact.records = Arc::new(vec![record]);
         }
-        if !artifact.name.kind.is_hub() || artifact.is_listed {
+        if artifact.name.kind.family() != Family::Hub || artifact.is_listed {
             continue;
         }
         artifact.is_listed = true;
@@ -156,7 +156,7 @@ fn manifest_prefix(image: &Artifact) -> Option<String> {
 }
 
 fn kind_of(artifact: &Artifact) -> Option<RecordKind> {
-    RecordKind::of(artifact.name.kind.about().name)
+    artifact.name.kind.record_kind()
 }
 
 /// Recognises an own model by its commit, which also proves that the names of all its files are known.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::ItemId;
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::transfer::{BundleOperator, TransferError};
 
 use super::messages::PruneReason;
@@ -35,7 +35,7 @@ impl Artifacts {
         let Some(proxy) = self.keeps.proxy() else { return Ok(Vec::new()) };
         let listing = self.with_inventory(|inventory: Inventory<'_>| {
             let mut models = Vec::new();
-            for kind in inventory.kinds().into_iter().filter(|kind| kind.is_hub()) {
+            for kind in inventory.kinds().into_iter().filter(|kind| kind.family() == Family::Hub) {
                 inventory.for_each_artifact(&ArtifactName::all(kind), |model| {
                     models.extend(as_adapter(model));
                 })?;

@@ -16,8 +16,7 @@ use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
 use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Removal, VersionVector};
-use straightway_mirrors::record::RecordKind;
-use straightway_mirrors::{ArtifactName, Preset};
+use straightway_mirrors::{ArtifactName, Family, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::probe::{InventoryError, PullCoverage};
 use straightway_proxy::transfer::BundleOperator;
@@ -85,9 +84,9 @@ impl Artifacts {
             if names.is_empty() {
                 names.extend(self.keeps.routes().kinds().into_iter().map(ArtifactName::all));
             }
-            names.retain(|name| RecordKind::of(name.kind.about().name).is_some());
+            names.retain(|name| name.kind.record_kind().is_some());
             let members = self.keeps.cluster().map(|cluster| cluster.members()).unwrap_or_default();
-            let has_models = names.iter().any(|name| name.kind.is_hub());
+            let has_models = names.iter().any(|name| name.kind.family() == Family::Hub);
             let adapters =
                 if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
             let pruning = Arc::new(PruneJob { request, names, ledger, as_of, members, adapters });
@@ -167,7 +166,7 @@ impl Artifacts {
 impl PruneJob {
     fn plan(&self, inventory: Inventory<'_>) -> Result<PrunePlan, InventoryError> {
         let (hub_kinds, other_kinds): (Vec<_>, Vec<_>) =
-            inventory.kinds().into_iter().partition(|kind| kind.is_hub());
+            inventory.kinds().into_iter().partition(|kind| kind.family() == Family::Hub);
         let mut needed_bases = NeededBases::new();
         // Repeat until no new base model is found, because a retained base may itself be an adapter that needs a base. The loop ends
         // because the retained set only grows.

@@ -6,9 +6,9 @@ use serde::Deserialize;
 use straightway_ledger::{
     ChangeTime, HoldOwner, Item, ItemId, Ledger, PruneObstacle, RepositoryId, VersionVector,
 };
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
+use straightway_mirrors::{ArtifactName, Family};
 
 use super::bases::NeededBases;
 use super::messages::{PruneReason, PruneRow};
@@ -153,7 +153,9 @@ impl PruneEvaluator<'_> {
         let is_own = item.is_some_and(Item::is_own);
         let is_named =
             |name: &ArtifactName| !name.is_beginning && name.selects(&artifact.name.repository);
-        let is_spared = is_own && !artifact.name.kind.is_hub() && !self.names.iter().any(is_named);
+        let is_spared = is_own
+            && artifact.name.kind.family() != Family::Hub
+            && !self.names.iter().any(is_named);
         let retain_reason = retain_reason.or(is_spared.then_some(PruneReason::Own));
         // An unreachable member matters only for versions that were merely pulled, because their tags exist only in the caches. The tags of
         // kept and imported versions are in the ledger.
@@ -244,7 +246,7 @@ fn revision_of(artifact: &Artifact) -> &str {
 }
 
 fn is_package(artifact: &Artifact) -> bool {
-    !artifact.name.kind.has_blobs()
+    artifact.name.kind.family().is_package()
 }
 
 fn is_npm(artifact: &Artifact) -> bool {

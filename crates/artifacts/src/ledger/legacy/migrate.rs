@@ -9,7 +9,7 @@ use straightway_ledger::{
     VersionVector,
 };
 use straightway_mirrors::record::RecordedFile;
-use straightway_mirrors::{Algorithm, ArtifactName, Preset};
+use straightway_mirrors::{Algorithm, ArtifactName};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::Completeness;
 
@@ -147,11 +147,10 @@ fn kept_file(keep: &LegacyKeepRecord, stem: &str, path: &LegacyKeptPath) -> File
 /// Builds the ledger entry for a file that is recorded but not kept. Legacy records lack cache keys, so the key is guessed from the
 /// mirror's URL. If the file is hosted on another server, the guessed key matches no cached response.
 fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
-    let preset = straightway_mirrors::find_preset(record.artifact.kind.name());
     let path = record.artifact.path_of(file);
-    let path = preset.and_then(|preset| preset.identity(&path)).unwrap_or(path);
-    let is_blob =
-        preset.is_some_and(Preset::has_blobs) && file.digest.algorithm() == Algorithm::Sha256;
+    let path = record.artifact.kind.preset().identity(&path).unwrap_or(path);
+    let is_blob = record.artifact.kind.family().shares_blobs()
+        && file.digest.algorithm() == Algorithm::Sha256;
     File {
         key: format!("{}{path}", record.root).into(),
         blob: is_blob.then(|| format!("{}#{}", record.root, file.digest).into()),

@@ -1,7 +1,7 @@
 //! Treats a maintenance or login page that arrives in place of kept content as an outage.
 use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{FreshnessClass, StorageForm};
+use straightway_mirrors::{Family, FreshnessClass, StorageForm};
 
 use super::MirrorFetch;
 use crate::mirror::index::IndexReadError;
@@ -46,7 +46,7 @@ impl MirrorFetch<'_> {
         }
         // A branch or a later page of a list may lead to a kept commit without naming it.
         let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
-        if self.preset.is_hub()
+        if self.preset.family() == Family::Hub
             && let Some(records) =
                 RecordReader::load(reader, &self.mirror_request.located.place).await
             && records.all().iter().any(|record| record.is_kept)

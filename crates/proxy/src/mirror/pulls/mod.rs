@@ -22,7 +22,7 @@ pub use coverage::PullCoverage;
 use http::header::{CACHE_CONTROL, RANGE};
 use http::{Method, Response, StatusCode};
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::{HubRequest, Preset, UpstreamLocation};
+use straightway_mirrors::{Family, HubRequest, Preset, UpstreamLocation};
 pub use table::PullTable;
 
 use crate::origin::accounts::BACKGROUND_HEADER;
@@ -136,13 +136,13 @@ impl Pull {
             return None;
         }
         let subject = preset.subject(location)?;
-        let is_image = preset.has_blobs() && !preset.is_hub();
-        let header_version = match () {
-            () if preset.is_hub() => HubRequest::commit_of(head.headers()).map(str::to_owned),
-            () if is_image => {
+        let is_image = preset.family() == Family::Image;
+        let header_version = match preset.family() {
+            Family::Hub => HubRequest::commit_of(head.headers()).map(str::to_owned),
+            Family::Image => {
                 preset.promised_digest(head.headers()).map(|digest| digest.to_string())
             }
-            () => None,
+            Family::Package(_) => None,
         };
         let path_version = subject.version.filter(|_| subject.file.is_some() != is_image)?;
         let version = header_version.unwrap_or(path_version);
@@ -153,8 +153,7 @@ impl Pull {
             .headers
             .get(RANGE)
             .is_none_or(|range| range.as_bytes().starts_with(b"bytes=0-"));
-        let file_hash = preset
-            .is_hub()
+        let file_hash = (preset.family() == Family::Hub)
             .then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&subject.file));
         Some(Self {
             version: (preset.about().name.into(), subject.repository, version),

@@ -67,9 +67,7 @@ impl TransferMirror {
         kind: RecordKind,
         path: Option<&str>,
     ) -> Result<Self, TransferError> {
-        let is_of_kind = |route: &&Arc<Route>| {
-            route.preset().is_some_and(|preset| preset.about().name == kind.name())
-        };
+        let is_of_kind = |route: &&Arc<Route>| route.preset() == Some(kind.preset());
         let is_reachable =
             |route: &Arc<Route>, host| is_chosen_route(routes, route, host, &route.settings.path);
         let mut candidates = routes.iter().filter(is_of_kind);

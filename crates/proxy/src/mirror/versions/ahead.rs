@@ -72,8 +72,12 @@ impl MirrorService {
         located: LocatedResource,
         ties: IndexRelations,
     ) -> MirrorResult {
-        let item = InstallItem::at(&located.place.path, located.resource.accept)
-            .filter(|_| located.external_url.is_none());
+        let item = match preset.family().installs() {
+            Some(rules) if located.external_url.is_none() => {
+                rules.item_at(&located.place.path, located.resource.accept)
+            }
+            _ => None,
+        };
         let serving = self.serve_tracked(client_request, preset, located, ties);
         let Some(item) = item else { return serving.await };
         let ahead = FetchAhead::new(self, client_request);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::Forward;
-use straightway_mirrors::StorageForm;
+use straightway_mirrors::{Family, StorageForm};
 
 use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -93,7 +93,7 @@ impl MirrorHandler<'_> {
             && client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
             && !CONDITIONAL_HEADERS.iter().any(|name| client.headers.contains_key(name));
         if !wants_all
-            || client.preset()?.is_hub()
+            || client.preset()?.family() == Family::Hub
             || self.mirrors.members().is_some()
             || !matches!(self.source, StepSource::Cache)
         {
@@ -107,7 +107,7 @@ impl MirrorHandler<'_> {
     /// Renews a hub's name entry that was stored while its commit's list failed. `None` unless the new entry needs no witness.
     async fn confirm_name(&self, name_entry: ProxyResponse) -> Option<ProxyResponse> {
         let has_witness = |name: &ProxyResponse| name.head.headers().contains_key(WITNESS_HEADER);
-        if !self.client_request.preset()?.is_hub()
+        if self.client_request.preset()?.family() != Family::Hub
             || !has_witness(&name_entry)
             || name_entry.result.served != ProxyCacheOutcome::Hit
         {

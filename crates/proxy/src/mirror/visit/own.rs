@@ -11,8 +11,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CACHE_CONTROL};
 use http::{HeaderValue, Response};
-use straightway_mirrors::record::{ArtifactShape, StoredRecord};
-use straightway_mirrors::{ArtifactName, Preset, UpstreamLocation};
+use straightway_mirrors::record::StoredRecord;
+use straightway_mirrors::{ArtifactName, Family, Preset, UpstreamLocation};
 
 use super::{MirrorHandler, MirrorResult, as_client, finish, local_response, locate};
 use crate::cache::response::ProxyResponse;
@@ -74,7 +74,7 @@ impl MirrorService {
     /// Takes no lock, because every request of a mirror calls it.
     pub(in crate::mirror) fn may_have_own_names(&self, route: &Route) -> bool {
         route.has_own_names()
-            || route.preset().and_then(ArtifactShape::of).is_some()
+            || route.preset().and_then(Preset::record_kind).is_some()
                 && self.cache.record_source().is_some_and(|source| source.may_have_own_names())
     }
 
@@ -86,9 +86,7 @@ impl MirrorService {
                 Ownership::Own => true,
                 Ownership::Service => false,
                 // Only a model can be published without a reservation.
-                Ownership::Unknown => {
-                    route.preset().is_some_and(Preset::is_hub) || is_reserved_nearby
-                }
+                Ownership::Unknown => route.family() == Some(Family::Hub) || is_reserved_nearby,
             }
     }
 
@@ -146,7 +144,7 @@ impl MirrorService {
                 source: &source,
             };
             let visit = OwnVisit { reader, preset };
-            if preset.is_hub() {
+            if preset.family() == Family::Hub {
                 return visit.answer_model(query).await;
             }
             if query.is_some() {
@@ -162,7 +160,7 @@ impl MirrorService {
             let Some(records) = visit.if_published(records).await? else {
                 return Ok(visit.not_found(UNPUBLISHED_MESSAGE));
             };
-            if preset.has_blobs() {
+            if preset.family() == Family::Image {
                 visit.answer_image(&records, &located.place).await
             } else {
                 visit.answer_package(&records, *located).await

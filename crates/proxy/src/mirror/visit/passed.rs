@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_RANGE, IF_RANGE, LOCATION, RANGE};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::range::{Decision, decide};
-use straightway_mirrors::{HubRequest, Preset, raw_pointer, raw_to_resolve_path};
+use straightway_mirrors::{Family, HubRequest, Preset, raw_pointer, raw_to_resolve_path};
 
 use super::{
     MirrorResult, OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT,
@@ -76,7 +76,7 @@ impl BypassHandler<'_> {
                 .forward_or_substitute(self.auth_check(&request).boxed(), indicates_outage)
                 .await;
         }
-        match raw_to_resolve_path(path).filter(|_| self.preset.is_hub()) {
+        match raw_to_resolve_path(path).filter(|_| self.preset.family() == Family::Hub) {
             // Try the fallback after a refusal too. The file may still be readable with the route's credentials, or because the node keeps
             // a copy.
             Some(file) => {

@@ -108,7 +108,7 @@ impl<'a> RuledVisit<'a> {
         subject: &'a RequestedArtifact,
     ) -> Option<Self> {
         let preset = client.preset()?;
-        let kind = RecordKind::of(preset.about().name)?;
+        let kind = preset.record_kind()?;
         let rules = client.route.rules_of(&subject.repository).filter(PackageRules::may_refuse)?;
         Some(Self { mirrors, client, preset, kind, source, place, subject, rules })
     }

@@ -9,9 +9,8 @@ use futures_util::future::{BoxFuture, poll_immediate};
 use http::header::USER_AGENT;
 use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::record::ArtifactShape;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{FreshnessClass, HubRequest, Preset, StorageForm};
+use straightway_mirrors::{Family, FreshnessClass, HubRequest, StorageForm};
 
 use super::known::{GeneratedFromList, to_stale_response};
 use super::{MirrorHandler, MirrorResult, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
@@ -110,7 +109,11 @@ impl MirrorHandler<'_> {
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
         self.mirror_request.class() == FreshnessClass::Revalidate
             && (self.client_request.is_offline()
-                || self.client_request.preset().is_some_and(Preset::has_index_pages)
+                || self
+                    .client_request
+                    .family()
+                    .and_then(|family| family.package()?.stored_kind())
+                    .is_some()
                     && has_records())
     }
 
@@ -315,18 +318,18 @@ impl MirrorHandler<'_> {
     async fn answer_from_records(&self, last_headers: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirror_request.located;
         let records = RecordReader::load(self.reader(), &located.place).await?;
-        match (records.kind.shape(), located.resource.form) {
-            (ArtifactShape::Model, _) if records.all().is_empty() => None,
-            (ArtifactShape::Model, _) if last_headers.is_none() && self.hub_request().is_none() => {
+        match (records.kind.family(), located.resource.form) {
+            (Family::Hub, _) if records.all().is_empty() => None,
+            (Family::Hub, _) if last_headers.is_none() && self.hub_request().is_none() => {
                 let rest = self.reader().rest_of_list(&self.node_path()).boxed().await?;
                 Some(to_stale_response(self.client_request, rest))
             }
-            (ArtifactShape::Model, _) => self.recorded_model(last_headers).boxed().await,
-            (ArtifactShape::Image, _) => self.recorded_image(&records, last_headers).boxed().await,
-            (ArtifactShape::Package, StorageForm::Document(_)) => {
+            (Family::Hub, _) => self.recorded_model(last_headers).boxed().await,
+            (Family::Image, _) => self.recorded_image(&records, last_headers).boxed().await,
+            (Family::Package(_), StorageForm::Document(_)) => {
                 self.recorded_page(&records).boxed().await
             }
-            (ArtifactShape::Package, _) => {
+            (Family::Package(_), _) => {
                 records
                     .serve_moved_file(&located.place, self.range_and_conditions(&MirrorStep::Whole))
                     .boxed()

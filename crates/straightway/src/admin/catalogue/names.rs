@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use straightway_mirrors::Family;
 use tokio::time::timeout;
 
 use crate::admin::query::{bad_request, parameters, parse_number, unknown_parameter};
@@ -73,7 +74,11 @@ pub(in crate::admin) async fn answer(
         let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();
         // List models first, so that thousands of packages do not bury them.
-        kinds.sort_by_key(|kind| (!kind.is_hub(), !kind.has_blobs(), kind.about().name));
+        kinds.sort_by_key(|kind| match kind.family() {
+            Family::Hub => (0, ""),
+            Family::Image => (1, ""),
+            Family::Package(kind) => (2, kind.about().name),
+        });
         let rows_by_kind =
             kinds.iter().map(|kind| row_cache.rows(inventory, *kind, &kept_versions));
         let rows_by_kind = rows_by_kind.collect::<Result<Vec<_>, _>>()?;

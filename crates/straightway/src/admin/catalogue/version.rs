@@ -6,6 +6,7 @@ use serde::Serialize;
 use straightway_artifacts::commands::ModelCard;
 use straightway_artifacts::inventory::Artifact;
 use straightway_artifacts::keep::messages::HoldSummary;
+use straightway_mirrors::Family;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -62,7 +63,9 @@ pub(in crate::admin) async fn answer(
         card: None,
         card_needs_token: false,
     };
-    let Some(proxy) = node.proxy().filter(|_| name.kind.is_hub()) else { return Ok(details) };
+    let Some(proxy) = node.proxy().filter(|_| name.kind.family() == Family::Hub) else {
+        return Ok(details);
+    };
     // Admins may read any model card, because they could export the whole model anyway.
     let is_admin = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     if !is_admin && !may_read(node, headers, &artifact) {

@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, own_commit};
-use straightway_mirrors::{ArtifactName, HubRequest};
+use straightway_mirrors::{ArtifactName, Family, HubRequest};
 
 use super::card;
 use super::inspect::{FileLengths, inspect, is_hidden};
@@ -15,7 +15,7 @@ const IGNORED_NAMES: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "d
 
 /// Parses the value of `--as`, such as `huggingface:ORG/MODEL`, and returns the repository name.
 pub(super) fn parse_repository(input: &str) -> Result<String, &'static str> {
-    match input.parse::<ArtifactName>().ok().filter(|name| name.kind.is_hub()) {
+    match input.parse::<ArtifactName>().ok().filter(|name| name.kind.family() == Family::Hub) {
         Some(ArtifactName { repository, version: None, .. }) => Ok(repository),
         Some(_) => Err("leave out the revision, because the commit follows from the files"),
         None => Err("write huggingface:ORG/MODEL or huggingface:datasets/ORG/NAME"),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use straightway_mirrors::Family;
 use straightway_proxy::route::{FailoverPolicy, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -130,7 +131,7 @@ const KEYS: &[(&str, ValueParser)] = &[
         });
     }),
     ("xet_from", |route, value, found| {
-        match route.mirror.as_mut().filter(|mirror| mirror.preset.is_hub()) {
+        match route.mirror.as_mut().filter(|mirror| mirror.preset.family() == Family::Hub) {
             Some(mirror) => parse_into(&mut mirror.xet_from, value, found, mirror::parse_xet_from),
             None => {
                 found.add_error(
@@ -141,7 +142,7 @@ const KEYS: &[(&str, ValueParser)] = &[
         }
     }),
     ("fetch_ahead", |route, value, found| {
-        match route.mirror.as_mut().filter(|mirror| mirror.preset.has_install_plans()) {
+        match route.mirror.as_mut().filter(|mirror| mirror.preset.family().installs().is_some()) {
             Some(mirror) => parse_into(&mut mirror.fetch_ahead, value, found, parse_bool),
             None => {
                 found.add_error(&value.span(), "fetch_ahead needs mirror = \"npm\"; leave it out");

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, HOST, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use straightway_mirrors::{HubQuery, HubRepository, HubRequest, Preset, UpstreamLocation};
+use straightway_mirrors::{Family, HubQuery, HubRepository, HubRequest, Preset, UpstreamLocation};
 use straightway_proxy::{Proxy, ProxyRequest, Reason, Route};
 use straightway_s3::{ErrorCode, ModelFolder, S3Error};
 
@@ -45,7 +45,7 @@ impl<'a> MirrorBucket<'a> {
         let host = proxied::host_of(&parts.uri, &parts.headers);
         let routes = proxy.routes.load();
         let bucket_of = |route: &Arc<Route>| {
-            let preset = route.preset().filter(|preset| preset.is_hub())?;
+            let preset = route.preset().filter(|preset| preset.family() == Family::Hub)?;
             let matched_route = routes.choose(host, &route.settings.path).ok()??;
             let name = match route.settings.path.trim_matches('/') {
                 "" => preset.about().name.to_owned(),

@@ -2,7 +2,7 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use straightway_mirrors::record::{RecordKind, parse_time};
+use straightway_mirrors::record::parse_time;
 use straightway_proxy::route::{AgeLimit, DenyList, MinAge, NamePattern, NameRules};
 use toml::de::DeValue;
 
@@ -62,7 +62,7 @@ pub(super) fn read_own_names(
 ) {
     let patterns = read_patterns(route, "own_names", RouteSettings::name_pattern, value, found);
     let Some(mirror) = route.mirror.as_ref().filter(|_| !patterns.is_empty()) else { return };
-    if RecordKind::of(mirror.preset.about().name).is_none() {
+    if mirror.preset.record_kind().is_none() {
         let message = "own_names needs a mirror of the kind huggingface, docker, pypi or npm; use deny to keep a name from another one";
         found.add_error(&value.span(), message);
     }
@@ -84,7 +84,12 @@ pub(super) fn read_min_age(
     value: &Value<'_>,
     found: &mut ConfigFindings<'_>,
 ) {
-    if !route.mirror.as_ref().is_some_and(|mirror| mirror.preset.has_index_pages()) {
+    if route
+        .mirror
+        .as_ref()
+        .and_then(|mirror| mirror.preset.family().package()?.stored_kind())
+        .is_none()
+    {
         let message = "min_age needs a mirror of the kind npm or pypi, because only these services date their releases reliably; leave it out";
         return found.add_error(&value.span(), message);
     }

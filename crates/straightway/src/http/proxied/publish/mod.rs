@@ -50,7 +50,7 @@ impl PackageWrite {
     /// Classifies a request at a route with own names. `None` leaves it to the proxy, which passes on a write only with a login for the service.
     pub(super) fn of(route: &Route, parts: &Parts) -> Option<Self> {
         let preset = route.preset()?;
-        match RecordKind::of(preset.about().name)? {
+        match preset.record_kind()? {
             RecordKind::PyPi if !parts.method.is_safe() && !is_search(route, parts) => {
                 Some(Self::PythonUpload)
             }

@@ -1,0 +1,89 @@
+//! [`Family`] and [`PackageKind`]: all that shared code may know about the kind of a mirror.
+use super::Preset;
+use crate::install_item::InstallItem;
+use crate::kind::RecordKind;
+
+/// How a service names and stores what it serves. Shared code branches on this, and never on a kind of package.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Family {
+    /// A version is a commit of a repository, with a list of its files and folders.
+    Hub,
+    /// A version is an OCI manifest that refers to blobs by digest. Bundles carry it unchanged, and its record is derived from it.
+    Image,
+    /// A version is a release whose files, such as wheels or a tarball, clients find through an index.
+    Package(&'static dyn PackageKind),
+}
+
+/// The rules of one kind of package. No method does I/O.
+pub trait PackageKind: Preset {
+    /// The name under which records of this kind are stored. `None` if its versions cannot be kept.
+    fn stored_kind(&self) -> Option<RecordKind> {
+        None
+    }
+
+    /// How the node follows an install, in order to fetch ahead of it.
+    fn installs(&self) -> Option<&'static dyn InstallRules> {
+        None
+    }
+}
+
+/// Reads the requests with which a client installs packages.
+pub trait InstallRules: Sync {
+    /// The item at a path below the mirror, if that is a package's document or a file at its usual place.
+    fn item_at(&self, path: &str, accept: &'static str) -> Option<InstallItem>;
+
+    /// Whether clients `POST` an [`Audit`](crate::Audit) to this path.
+    fn is_audit(&self, path: &str) -> bool;
+}
+
+impl Family {
+    /// The kind of package, unless this is a hub or a registry of images.
+    pub fn package(self) -> Option<&'static dyn PackageKind> {
+        match self {
+            Self::Hub | Self::Image => None,
+            Self::Package(kind) => Some(kind),
+        }
+    }
+
+    /// Whether this is any kind of package.
+    pub fn is_package(self) -> bool {
+        self.package().is_some()
+    }
+
+    /// How the node follows an install, if it can.
+    pub fn installs(self) -> Option<&'static dyn InstallRules> {
+        self.package()?.installs()
+    }
+
+    /// Whether large files are stored once by digest, as [blobs](crate::StorageForm::Blob) that repositories share.
+    pub fn shares_blobs(self) -> bool {
+        match self {
+            Self::Hub | Self::Image => true,
+            Self::Package(_) => false,
+        }
+    }
+
+    /// Whether a tag or branch stays at the version to which it was last set. The tags of a package lead to its highest version.
+    pub fn has_movable_tags(self) -> bool {
+        match self {
+            Self::Hub | Self::Image => true,
+            Self::Package(_) => false,
+        }
+    }
+
+    /// Whether a version is a hash, of which a user may type only the beginning.
+    pub fn has_hashed_versions(self) -> bool {
+        match self {
+            Self::Hub | Self::Image => true,
+            Self::Package(_) => false,
+        }
+    }
+}
+
+impl PartialEq for dyn PackageKind {
+    fn eq(&self, other: &Self) -> bool {
+        self as &dyn Preset == other as &dyn Preset
+    }
+}
+
+impl Eq for dyn PackageKind {}
