@@ -7,12 +7,11 @@
 //!                                                                            |
 //!                                                                            +--> Preset::lookups --> what the index says about a file
 //! ```
-//! A preset holds the rules for mirroring one kind of service. To add one, create a file in `presets/` and an entry in [`PRESETS`]. Most
+//! A preset holds the rules for mirroring one kind of service. To add one, create a file in `kinds/` and an entry in [`PRESETS`]. Most
 //! presets need only [`Preset::about`], [`Preset::family`], [`Preset::client_setup`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
 mod account;
-mod audit;
 pub mod bundle;
 mod client_setup;
 mod digest;
@@ -22,15 +21,15 @@ mod hub;
 mod hub_path;
 mod index_table;
 mod install_item;
-mod install_plan;
 mod kind;
+mod kinds;
 mod lfs;
 mod lookup;
 mod manifest;
 mod name;
 pub mod package;
+mod path;
 mod preset;
-mod presets;
 mod project_page;
 mod read_only;
 pub mod record;
@@ -41,7 +40,6 @@ mod ties;
 mod xet;
 
 pub use account::AccountRequest;
-pub use audit::Audit;
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
@@ -54,7 +52,10 @@ pub use hub::{
 pub use hub_path::is_commit;
 pub use index_table::{IndexFormat, IndexReader, IndexTable};
 pub use install_item::InstallItem;
-pub use install_plan::{Guess, InstallPlan};
+pub use kinds::npm::audit::Audit;
+pub use kinds::npm::install_plan::{Guess, InstallPlan};
+pub use kinds::npm::table::ChosenVersion;
+pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use lookup::{IndexEntry, IndexLookup, Search};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
@@ -63,8 +64,6 @@ pub use preset::{
     Client, Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation,
     UpstreamService,
 };
-pub use presets::npm_table::ChosenVersion;
-pub use presets::{PRESETS, find_preset};
 pub use project_page::ProjectFile;
 pub use read_only::ReadOnlyPost;
 pub use resource::{FreshnessClass, Resource, StorageForm};

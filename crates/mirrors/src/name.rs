@@ -5,8 +5,8 @@ use std::str::FromStr;
 use thiserror::Error;
 
 use crate::kind::RecordKind;
+use crate::kinds::{OLLAMA, find_preset};
 use crate::preset::Preset;
-use crate::presets::{OLLAMA, find_preset};
 
 /// Maximum length of a name in bytes.
 const MAX_NAME_BYTES: usize = 1024;

@@ -13,6 +13,7 @@ use crate::digest::Digest;
 use crate::document::RepodataFormat;
 use crate::kind::RecordKind;
 use crate::lookup::{IndexLookup, Search};
+use crate::path::{file_name, with_trailing_slash};
 use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -491,26 +492,6 @@ pub(crate) fn parse_host(segment: &str) -> Option<String> {
     // Percent-decode the segment, because pip sends the colon in `HOST:PORT` as `%3A`.
     let host = percent_decode_str(segment).decode_utf8().ok()?.to_ascii_lowercase();
     (host.contains(['.', ':']) || host == "localhost").then_some(host)
-}
-
-/// Returns `path` with exactly one trailing slash.
-pub(crate) fn with_trailing_slash(path: &str) -> String {
-    format!("{}/", path.trim_end_matches('/'))
-}
-
-/// The last segment of a path.
-pub(crate) fn file_name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or(path)
-}
-
-/// Returns `path` up to and including its last slash.
-pub(crate) fn parent(path: &str) -> &str {
-    &path[..path.len() - file_name(path).len()]
-}
-
-/// Percent-decodes a string.
-pub(crate) fn percent_decode(text: &str) -> std::borrow::Cow<'_, str> {
-    percent_decode_str(text).decode_utf8_lossy()
 }
 
 /// The value of a header as text.

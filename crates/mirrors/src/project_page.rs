@@ -5,7 +5,7 @@ use crate::digest::{Algorithm, Digest};
 use crate::document::html::{HtmlScanner, HtmlToken, attribute};
 use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
-use crate::preset::{file_name, percent_decode};
+use crate::path::{file_name, percent_decode};
 
 /// One link on the page of a Python project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::tag::has_linked_size;
 use crate::digest::{Algorithm, Digest};
 use crate::document::bounded::for_each_element;
 use crate::entry::{JsonFields, ServiceEntry};
-use crate::preset::percent_decode;
+use crate::path::percent_decode;
 
 /// The name to which [`HIDE_XET`](crate::HIDE_XET) renames the `xetHash` field, so that clients ignore it.
 const HIDDEN_XET_HASH_FIELD: &str = "unusedHash";

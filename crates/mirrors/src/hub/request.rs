@@ -6,7 +6,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
 use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
-use crate::preset::{Family, Preset, UpstreamLocation, header, no_store_response, percent_decode};
+use crate::path::percent_decode;
+use crate::preset::{Family, Preset, UpstreamLocation, header, no_store_response};
 
 pub(super) const ERROR_CODE_HEADER: &str = "x-error-code";
 /// The `x-error-code` value for a missing file or folder in an accessible repository.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use super::list::{ListEntry, ListError, ListedFile};
 use super::request::HubQuery;
 use crate::digest::Algorithm;
-use crate::preset::percent_decode;
+use crate::path::percent_decode;
 
 /// The estimated memory for a row's digest, and the allocator's overhead.
 const ROW_OVERHEAD_BYTES: usize = 64;

@@ -12,7 +12,7 @@ use super::error::ArchiveFault;
 use crate::digest::Algorithm;
 use crate::document::parse_bounded;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES};
-use crate::preset::file_name;
+use crate::path::file_name;
 use crate::record::{ArtifactRecord, RecordKind, RecordedFile, tarball_name, to_recorded_entry};
 
 const MANIFEST: &str = "package.json";

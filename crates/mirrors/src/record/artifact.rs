@@ -240,7 +240,7 @@ impl ArtifactRecord {
 
     /// Adds a package file that clients download from `path`. The path is recorded only if it is valid and differs from the file's default
     /// path.
-    pub(super) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
+    pub(crate) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
         if is_safe_relative_path(path) && path != self.path_of(&file) {
             file.path = Some(path.to_owned());
         }
@@ -275,7 +275,7 @@ impl ArtifactRecord {
     }
 
     /// Fills in missing upstream metadata from `earlier`, a previous record of the same version.
-    pub(super) fn inherit_entries(&mut self, earlier: &Self) {
+    pub(crate) fn inherit_entries(&mut self, earlier: &Self) {
         let earlier_files: BTreeMap<_, _> =
             earlier.files.iter().map(|file| (&file.name, file)).collect();
         for file in &mut self.files {
@@ -342,11 +342,11 @@ mod as_text {
 
     use crate::digest::Digest;
 
-    pub(super) fn serialize<S: Serializer>(digest: &Digest, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(digest: &Digest, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(digest)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Digest, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Digest, D::Error> {
         String::deserialize(from)?.parse().map_err(|()| D::Error::custom("a digest is not valid"))
     }
 }

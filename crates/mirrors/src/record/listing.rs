@@ -7,12 +7,12 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use serde_json::Value;
 
 use super::{PageEntry, PageExcerpt, RecordKind};
-use crate::preset::{file_name, percent_decode};
-use crate::presets::npm::parse_tarball_path;
-use crate::presets::pypi::{normalize_name, parse_archive_name};
+use crate::kinds::npm::preset::parse_tarball_path;
+use crate::kinds::pypi::preset::{normalize_name, parse_archive_name};
+use crate::path::{file_name, percent_decode};
 
 /// The reason with which a page deprecates or yanks a withdrawn file. It needs no escapes, so other nodes find it in any form of the page.
-pub(super) const WITHDRAWN: &str =
+pub(crate) const WITHDRAWN: &str =
     "the registry has withdrawn this release, and the mirror serves only its own copy";
 
 /// The page of a Python project has its title within this length.
@@ -150,7 +150,7 @@ impl ListingReader {
 }
 
 /// Whether a node lists `entry` only for clients that have pinned it.
-pub(super) fn is_marked_withdrawn(entry: &PageEntry<'_>) -> bool {
+pub(crate) fn is_marked_withdrawn(entry: &PageEntry<'_>) -> bool {
     str::from_utf8(entry.text).is_ok_and(|text| text.contains(WITHDRAWN))
 }
 

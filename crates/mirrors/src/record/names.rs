@@ -1,7 +1,7 @@
 //! Validates and percent-encodes the names in an artifact record. Names from a bundle are untrusted.
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::preset::percent_decode;
+use crate::path::percent_decode;
 
 /// Maximum length in bytes of a name, version or path, chosen to fit into a 2 KiB cache key.
 const MAX_NAME_BYTES: usize = 1024;
@@ -15,13 +15,13 @@ pub fn encoded_path(name: &str) -> String {
 }
 
 /// Percent-encodes a string as a single path segment.
-pub(super) fn encode_segment(text: &str) -> String {
+pub(crate) fn encode_segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT_ENCODE_SET).to_string()
 }
 
 /// Whether `folder` is empty or a safe relative path that ends with a slash. The prefix `-/` is rejected, because it would select a host
 /// other than the mirror's origin.
-pub(super) fn is_safe_folder(folder: &str) -> bool {
+pub(crate) fn is_safe_folder(folder: &str) -> bool {
     let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
     folder.is_empty()
         || folder.bytes().all(is_safe_byte)
@@ -44,7 +44,7 @@ pub fn is_safe_path(path: &str) -> bool {
 }
 
 /// Whether `text` starts with an ASCII letter or digit, and contains only letters, digits and characters from `allowed_symbols`.
-pub(super) fn is_word(text: &str, allowed_symbols: &str) -> bool {
+pub(crate) fn is_word(text: &str, allowed_symbols: &str) -> bool {
     text.len() <= MAX_NAME_BYTES
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.chars().all(|character| {
@@ -52,7 +52,7 @@ pub(super) fn is_word(text: &str, allowed_symbols: &str) -> bool {
         })
 }
 
-pub(super) fn is_package_tag(tag: &str) -> bool {
+pub(crate) fn is_package_tag(tag: &str) -> bool {
     is_word(tag.strip_prefix('_').unwrap_or(tag), "._-")
 }
 

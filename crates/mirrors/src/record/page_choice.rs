@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{ArtifactRecord, RecordKind, RecordedFile};
 use crate::hub::{HubQuery, HubRequest};
+use crate::kinds::find_preset;
 use crate::preset::UpstreamLocation;
-use crate::presets::find_preset;
 
 /// One cached representation of a package page, file listing or repository metadata document.
 #[derive(Debug)]

@@ -3,10 +3,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::RecordKind;
-use super::pypi_link::{escape_html, file_name_of_url, is_anchor};
 use crate::document::bounded::{MEMBER_BYTES, max_tree_bytes, tree_bytes};
 use crate::document::html::{HtmlScanner, HtmlToken, attribute};
 use crate::document::split::{JsonPiece, JsonSplitter};
+use crate::kinds::pypi::link::{escape_html, file_name_of_url, is_anchor};
 
 const MAX_EXCERPT_BYTES: usize = 64 << 20;
 
@@ -18,7 +18,7 @@ pub struct PageEntry<'a> {
     /// The URL of its file, as the page has it.
     pub link: String,
     /// The JSON object or HTML tag.
-    pub(super) text: &'a [u8],
+    pub(crate) text: &'a [u8],
 }
 
 /// A page in the format of its source, with all fields of the package, but only with chosen entries.

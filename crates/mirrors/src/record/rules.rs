@@ -69,7 +69,7 @@ pub enum PageMergeMode {
 
 impl PageMergeMode {
     /// Whether a page must mark `file` as withdrawn. `is_listed` says whether its source has the file.
-    pub(super) fn is_withdrawn(self, file: &RecordedFile, is_listed: bool) -> bool {
+    pub(crate) fn is_withdrawn(self, file: &RecordedFile, is_listed: bool) -> bool {
         file.is_withdrawn && (self == Self::Override || !is_listed)
     }
 }
@@ -107,7 +107,7 @@ pub struct PageAddition {
 }
 
 impl PageEdits {
-    pub(super) fn offers(&self, link: &str) -> bool {
+    pub(crate) fn offers(&self, link: &str) -> bool {
         self.available_links.as_ref().is_none_or(|links| links.contains(link))
     }
 }
@@ -157,7 +157,7 @@ pub trait PackagePage: Send {
 }
 
 /// Builds a 200 response with the given content type and body.
-pub(super) fn ok_response(content_type: &'static str, body: String) -> Response<String> {
+pub(crate) fn ok_response(content_type: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     response.headers_mut().insert("content-type", http::HeaderValue::from_static(content_type));
     response

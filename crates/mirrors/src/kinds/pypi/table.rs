@@ -11,7 +11,7 @@ use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
 use crate::index_table::{IndexFormat, IndexTable, RowScanner};
 use crate::lookup::{IndexEntry, Search};
-use crate::preset::percent_decode;
+use crate::path::percent_decode;
 
 /// The suffix appended to an archive's file name to get its metadata file (PEP 658).
 pub(super) const METADATA_SUFFIX: &str = ".metadata";

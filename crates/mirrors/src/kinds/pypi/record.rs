@@ -6,22 +6,23 @@ use http::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::artifact::{ArtifactRecord, RecordedFile};
-use super::listing::WITHDRAWN;
-use super::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
-use super::pypi_head::ProjectMetadata;
-use super::pypi_link::{PageLink, escape_html, metadata_link, without_query};
-use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
-use super::{PageEdits, PageEntry};
+use super::head::ProjectMetadata;
+use super::link::{PageLink, escape_html, metadata_link, without_query};
 use crate::digest::Algorithm;
 use crate::document::html::{HtmlScanner, HtmlToken};
 use crate::entry::{JsonFields, ServiceEntry};
-use crate::preset::{UpstreamLocation, file_name, parent, percent_decode};
-use crate::presets::find_preset;
+use crate::kinds::find_preset;
+use crate::path::{file_name, parent, percent_decode};
+use crate::preset::UpstreamLocation;
+use crate::record::artifact::{ArtifactRecord, RecordedFile};
+use crate::record::listing::WITHDRAWN;
+use crate::record::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
+use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
+use crate::record::{PageEdits, PageEntry};
 
 const MAIN_INDEX: &str = "simple/";
 
-pub(super) struct PypiRules;
+pub(crate) struct PypiRules;
 
 /// A Python project's page in one package index. It links to the project's files.
 struct ProjectPage {

@@ -1,14 +1,15 @@
 //! Python package indexes (PEP 503 and 691).
 use http::{Response, StatusCode};
 
-use super::pypi_table::{METADATA_SUFFIX, search_page};
+use super::table::{METADATA_SUFFIX, search_page};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search};
+use crate::path::{file_name, parent, percent_decode, with_trailing_slash};
 use crate::preset::{
-    Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name,
-    forbidden, parent, percent_decode, plain_version, with_trailing_slash,
+    Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
+    plain_version,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
@@ -29,7 +30,7 @@ const ARCHIVE_EXTENSIONS: [&str; 7] =
 const ANY_PROJECT: &str = "";
 
 #[derive(Debug)]
-pub(super) struct PyPi;
+pub(crate) struct PyPi;
 
 impl PackageKind for PyPi {
     fn stored_kind(&self) -> Option<RecordKind> {

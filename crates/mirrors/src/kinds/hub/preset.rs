@@ -11,9 +11,10 @@ use crate::hub_path::{
     pin_to_commit, revision_of_file, split_kind,
 };
 use crate::lfs::LfsObject;
+use crate::path::percent_decode;
 use crate::preset::{
     Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
-    no_store_response, percent_decode,
+    no_store_response,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::resource::{FreshnessClass, Resource, StorageForm};
@@ -40,7 +41,7 @@ const HUB_ERROR_MESSAGE: HeaderValue = HeaderValue::from_static(
 );
 
 #[derive(Debug)]
-pub(super) struct HuggingFace;
+pub(crate) struct HuggingFace;
 
 impl Preset for HuggingFace {
     fn about(&self) -> &'static PresetInfo {
@@ -88,15 +89,15 @@ impl Preset for HuggingFace {
     }
 
     fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
-        super::hub_access::candidate_repositories(&location.path)
+        super::access::candidate_repositories(&location.path)
     }
 
     fn is_of_service(&self, path: &str) -> bool {
-        super::hub_access::is_general_endpoint(path)
+        super::access::is_general_endpoint(path)
     }
 
     fn refusal(&self, path: &str, message: &str) -> Response<String> {
-        super::hub_access::refusal(path, message)
+        super::access::refusal(path, message)
     }
 
     fn whoami(&self, path: &str, user: &str) -> Option<Response<String>> {
@@ -240,7 +241,7 @@ impl Preset for HuggingFace {
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
-        super::hub_writes::invalidated_prefixes(path)
+        super::writes::invalidated_prefixes(path)
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {

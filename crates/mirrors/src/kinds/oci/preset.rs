@@ -9,9 +9,10 @@ use serde_json::json;
 
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
+use crate::path::{file_name, percent_decode, with_trailing_slash};
 use crate::preset::{
-    Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, file_name,
-    header, parse_host, percent_decode, with_trailing_slash,
+    Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
+    parse_host,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::resource::{FreshnessClass, Resource, StorageForm};
@@ -28,7 +29,7 @@ pub(crate) const OLLAMA: &str = "registry.ollama.ai";
 const ANONYMOUS: &str = "anonymous";
 
 #[derive(Debug)]
-pub(super) struct Docker;
+pub(crate) struct Docker;
 
 impl Preset for Docker {
     fn about(&self) -> &'static PresetInfo {

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::artifact::{ArtifactRecord, RecordedFile};
 use crate::document::bounded::for_each_element;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::hub::{HubQuery, HubRepository, HubRequest, ListEntry, ListingScanner};
+use crate::kinds::find_preset;
 use crate::preset::UpstreamLocation;
-use crate::presets::find_preset;
+use crate::record::artifact::{ArtifactRecord, RecordedFile};
 
 /// Maximum total size in bytes of a commit's recorded listing entries. This is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;

@@ -9,15 +9,16 @@ use semver::{BuildMetadata, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::artifact::{ArtifactRecord, RecordedFile};
-use super::listing::{WITHDRAWN, is_marked_withdrawn};
-use super::names::{encoded_path, is_package_tag, is_word};
-use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
-use super::{PageEdits, PageEntry};
 use crate::digest::Algorithm;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
-use crate::preset::{UpstreamLocation, file_name, percent_decode};
-use crate::presets::find_preset;
+use crate::kinds::find_preset;
+use crate::path::{file_name, percent_decode};
+use crate::preset::UpstreamLocation;
+use crate::record::artifact::{ArtifactRecord, RecordedFile};
+use crate::record::listing::{WITHDRAWN, is_marked_withdrawn};
+use crate::record::names::{encoded_path, is_package_tag, is_word};
+use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
+use crate::record::{PageEdits, PageEntry};
 
 /// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
 /// dominate the size of the stored records, and the tarball contains them anyway.
@@ -27,7 +28,7 @@ const MAX_NAMED_REFUSALS: usize = 20;
 /// The date of a version whose age nothing bounds. It passes no check for a minimum age.
 const UNKNOWN_DATE: &str = "9999-01-01T00:00:00.000Z";
 
-pub(super) struct NpmRules;
+pub(crate) struct NpmRules;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -1,6 +1,7 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
-use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, percent_decode};
+use crate::path::percent_decode;
+use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 
-use crate::audit::Audit;
+use super::audit::Audit;
+use super::preset::{ACCEPT_FULL, Npm, is_package, parse_tarball_path, tarball_name};
+use super::table::{ChosenVersion, PACKAGE_DOCUMENT, choose_version};
 use crate::index_table::{IndexFormat, IndexTable};
 use crate::install_item::{InstallItem, Part};
-use crate::preset::{InstallRules, percent_decode};
-use crate::presets::npm::{ACCEPT_FULL, Npm, is_package, parse_tarball_path, tarball_name};
-use crate::presets::npm_table::{ChosenVersion, PACKAGE_DOCUMENT, choose_version};
+use crate::path::percent_decode;
+use crate::preset::InstallRules;
 
 /// How many guesses the client must have asked for before any is fetched.
 const MIN_CONFIRMED: usize = 8;

@@ -3,9 +3,8 @@
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::RepodataFormat;
-use crate::preset::{
-    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
-};
+use crate::path::{file_name, parent, percent_decode};
+use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -14,7 +13,7 @@ use crate::ties::IndexRelations;
 const INDEX_SUFFIXES: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
 
 #[derive(Debug)]
-pub(super) struct Conda;
+pub(crate) struct Conda;
 
 impl PackageKind for Conda {}
 

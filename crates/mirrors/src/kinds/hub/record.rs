@@ -5,10 +5,7 @@ use data_encoding::HEXLOWER;
 use http::Response;
 use serde_json::Value;
 
-use super::artifact::{ArtifactRecord, RecordedFile};
-use super::hub_entries::add_entries;
-use super::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
-use super::rules::{KindRules, PackagePage};
+use super::entries::add_entries;
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::entry::fields_of;
 use crate::hub::{
@@ -16,6 +13,9 @@ use crate::hub::{
     has_linked_size,
 };
 use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
+use crate::record::artifact::{ArtifactRecord, RecordedFile};
+use crate::record::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
+use crate::record::rules::{KindRules, PackagePage};
 use crate::sha256::Sha256;
 
 /// Derives an own model's commit from the names and digests of its files, which must be sorted and have no line break in a name. Clients
@@ -28,7 +28,7 @@ pub fn own_commit<'a>(files: impl Iterator<Item = (&'a str, &'a Digest)>) -> Str
     HEXLOWER.encode(&hasher.finalize()[..20])
 }
 
-pub(super) struct ModelRules;
+pub(crate) struct ModelRules;
 
 impl KindRules for ModelRules {
     fn is_repository(&self, name: &str) -> bool {

@@ -12,7 +12,7 @@ use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
 use crate::index_table::{IndexFormat, IndexTable, RowScanner, text_of};
 use crate::lookup::{IndexEntry, Search};
-use crate::preset::file_name;
+use crate::path::file_name;
 
 /// A version's key is the file name of its tarball. Its fields are its number, its link before and after that name, its hash, and its
 /// required and optional dependencies as JSON. A tag's key is `/TAG`, and it has only the number.

@@ -1,15 +1,16 @@
 //! npm registries.
 use http::Response;
 
-use super::npm_table::{search_package, version_entry};
+use super::table::{search_package, version_entry};
 use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::is_hex;
 use crate::document::Rewrite;
 use crate::lookup::{IndexLookup, Search, search_document};
+use crate::path::{file_name, percent_decode};
 use crate::preset::{
-    Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name,
-    forbidden, no_store_response, percent_decode,
+    Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
+    no_store_response,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;

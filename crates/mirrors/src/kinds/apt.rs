@@ -3,9 +3,8 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::index_table::{IndexFormat, RowScanner, scan_file_prefix, scan_lines, text_of};
 use crate::lookup::{IndexEntry, Search};
-use crate::preset::{
-    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
-};
+use crate::path::{file_name, parent, percent_decode};
+use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
 use crate::resource::{FreshnessClass, Resource};
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile, PathAction};

@@ -3,10 +3,10 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::artifact::RecordedFile;
 use crate::document::html::attributes;
 use crate::entry::{JsonFields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
-use crate::preset::{file_name, percent_decode};
+use crate::path::{file_name, percent_decode};
+use crate::record::artifact::RecordedFile;
 
 /// The attribute names, without `data-`, that advertise a wheel's separate metadata file (PEP 658 and 714).
 const METADATA_ATTRIBUTES: [&str; 2] = ["core-metadata", "dist-info-metadata"];
@@ -287,7 +287,7 @@ fn string_field<'a>(fields: &'a JsonFields, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_str()
 }
 
-pub(super) fn is_anchor(tag: &[u8]) -> bool {
+pub(crate) fn is_anchor(tag: &[u8]) -> bool {
     tag.get(..2).is_some_and(|start| start.eq_ignore_ascii_case(b"<a"))
 }
 
@@ -295,7 +295,7 @@ pub(super) fn metadata_link(url: &str) -> String {
     format!("{}.metadata", without_query(url))
 }
 
-pub(super) fn file_name_of_url(url: &str) -> String {
+pub(crate) fn file_name_of_url(url: &str) -> String {
     percent_decode(file_name(without_query(url))).into_owned()
 }
 
@@ -303,6 +303,6 @@ pub(super) fn without_query(link: &str) -> &str {
     link.split(['?', '#']).next().unwrap_or(link)
 }
 
-pub(super) fn escape_html(text: &str) -> String {
+pub(crate) fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;").replace('>', "&gt;")
 }

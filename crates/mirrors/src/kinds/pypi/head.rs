@@ -3,10 +3,10 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::artifact::ArtifactRecord;
-use super::pypi_link::escape_html;
+use super::link::escape_html;
 use crate::document::html::attribute;
 use crate::entry::{JsonFields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
+use crate::record::artifact::ArtifactRecord;
 
 /// Maximum number of distinct `<meta>` tag names, and of values per name.
 const MAX_TAGS: usize = 64;

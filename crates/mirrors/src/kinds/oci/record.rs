@@ -5,18 +5,18 @@ use http::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::artifact::{ArtifactRecord, RecordedFile};
-use super::names::{is_lower_hex, is_word};
-use super::rules::{KindRules, PackagePage, ok_response};
 use crate::digest::Algorithm;
 use crate::document::parse_bounded;
-use crate::preset::percent_decode;
+use crate::path::percent_decode;
+use crate::record::artifact::{ArtifactRecord, RecordedFile};
+use crate::record::names::{is_lower_hex, is_word};
+use crate::record::rules::{KindRules, PackagePage, ok_response};
 
 /// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-pub(super) struct ImageRules;
+pub(crate) struct ImageRules;
 
 impl KindRules for ImageRules {
     fn is_repository(&self, name: &str) -> bool {

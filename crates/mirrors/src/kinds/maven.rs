@@ -7,10 +7,8 @@ use sha1::Digest as _;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{IndexEntry, IndexLookup, search_document};
-use crate::preset::{
-    Family, PackageKind, Preset, PresetInfo, UpstreamLocation, file_name, header, parent,
-    percent_decode,
-};
+use crate::path::{file_name, parent, percent_decode};
+use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, header};
 use crate::resource::Resource;
 use crate::sha256::Sha256;
 use crate::subject::RequestedArtifact;

@@ -1,0 +1,7 @@
+//! A hub of models, datasets and spaces, whose versions are commits.
+mod access;
+pub(crate) mod card;
+pub(crate) mod entries;
+pub(crate) mod preset;
+pub(crate) mod record;
+mod writes;

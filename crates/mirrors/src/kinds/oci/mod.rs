@@ -1,0 +1,3 @@
+//! A registry of images and other OCI artifacts, whose versions are manifests.
+pub(crate) mod preset;
+pub mod record;

@@ -1,0 +1,22 @@
+//! The parts of a percent-encoded path.
+use percent_encoding::percent_decode_str;
+
+/// Returns `path` with exactly one trailing slash.
+pub(crate) fn with_trailing_slash(path: &str) -> String {
+    format!("{}/", path.trim_end_matches('/'))
+}
+
+/// The last segment of a path.
+pub(crate) fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+/// Returns `path` up to and including its last slash.
+pub(crate) fn parent(path: &str) -> &str {
+    &path[..path.len() - file_name(path).len()]
+}
+
+/// Percent-decodes a string.
+pub(crate) fn percent_decode(text: &str) -> std::borrow::Cow<'_, str> {
+    percent_decode_str(text).decode_utf8_lossy()
+}
