@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use straightway_mirrors::{
     Client, HubRepository, HubRequest, IndexEntry, LfsBatch, LfsBatchResponse, LfsObject,
-    ListedFile, ListingScanner, Origin, PRESETS, Preset, ReadOnlyPost, Search, XetFile, XetRequest,
+    ListedFile, ListingScanner, Origin, PRESETS, Preset, ReadOnlyPost,  XetFile, XetRequest,
     announce_xet,
 };
 
@@ -27,16 +27,16 @@ const ORIGINS: [Origin<'_>; 2] = [
     Origin { host: "index.example", path: "/a/+simple/" },
 ];
 
-fn run(search: Search, document: &[u8], step: usize, entry: &mut IndexEntry) {
-    let mut reader = search.format.reader();
+fn run(preset: &dyn Preset, index: &str, path: &str, document: &[u8], step: usize, entry: &mut IndexEntry) {
+let search = preset.family().search_in(index, path, &format!("/{path}"));
+let Some((search, mut reader)) = search.zip(preset.family().index_reader(index)) else { return };
     document.chunks(step).for_each(|piece| reader.feed(piece));
     search.run(&reader.finish().expect("a short document"), entry);
 }
 
 fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> IndexEntry {
     let mut entry = IndexEntry::default();
-    for lookup in preset.lookups(path, &format!("/{path}")) {
-        run(lookup.search, document, step, &mut entry);
+    for index in preset.family().index_paths(path) { run(preset, &index.path, path, document, step, &mut entry);
     }
     entry
 }
@@ -129,9 +129,7 @@ fn read_lfs(client: &Client<'_>, document: &[u8]) {
 fn search_in(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> [IndexEntry; 3] {
     ["InRelease", "Packages", "Packages.gz"].map(|index| {
         let mut entry = IndexEntry::default();
-        if let Some(search) = preset.search_in(index, path, &format!("/{path}")) {
-            run(search, document, step, &mut entry);
-        }
+        run(preset, index, path, document, step, &mut entry);
         entry
     })
 }

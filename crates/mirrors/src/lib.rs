@@ -5,7 +5,7 @@
 //! ```text
 //!   path --> Preset::locate --> UpstreamLocation --> Preset::classify --> Resource --> class, digest, rewriting
 //!                                                                            |
-//!                                                                            +--> Preset::lookups --> what the index says about a file
+//!                                                                            +--> PackageKind::search_in --> what the index says about a file
 //! ```
 //! A preset holds the rules for mirroring one kind of service. To add one, create a file in `kinds/` and an entry in [`PRESETS`]. Most
 //! presets need only [`Preset::about`], [`Preset::family`], [`Preset::client_setup`] and [`Preset::classify`].
@@ -19,20 +19,18 @@ mod document;
 mod entry;
 mod hub;
 mod hub_path;
-mod index_table;
 mod install_item;
 mod kind;
 mod kinds;
 mod lfs;
-mod lookup;
 mod manifest;
 mod name;
 pub mod package;
 mod path;
 mod preset;
-mod project_page;
 mod read_only;
 pub mod record;
+mod releases;
 mod resource;
 mod sha256;
 mod subject;
@@ -50,22 +48,21 @@ pub use hub::{
     SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,
 };
 pub use hub_path::is_commit;
-pub use index_table::{IndexFormat, IndexReader, IndexTable};
 pub use install_item::InstallItem;
 pub use kinds::npm::audit::Audit;
-pub use kinds::npm::install_plan::{Guess, InstallPlan};
-pub use kinds::npm::table::ChosenVersion;
+pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
 pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
-pub use lookup::{IndexEntry, IndexLookup, Search};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::{ArtifactName, NameError};
 pub use preset::{
     Client, Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation,
     UpstreamService,
 };
-pub use project_page::ProjectFile;
 pub use read_only::ReadOnlyPost;
+pub use releases::{
+    IndexEntry, IndexPath, IndexReader, ReleaseDate, ReleaseRow, ReleaseTable, Search, parse_time,
+};
 pub use resource::{FreshnessClass, Resource, StorageForm};
 pub use sha256::Sha256;
 pub use subject::RequestedArtifact;

@@ -12,7 +12,7 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;
 use crate::kind::RecordKind;
-use crate::lookup::{IndexLookup, Search};
+
 use crate::path::{file_name, with_trailing_slash};
 use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;
@@ -329,12 +329,6 @@ pub trait Preset: fmt::Debug + Sync {
         self.path_on(host, target)
     }
 
-    /// Returns the index documents that may contain a file's URL. The caller searches them in order until it finds the URL. `wanted` is the
-    /// file's full path on the node, as it appears in rewritten links.
-    fn lookups(&self, _path: &str, _node_path: &str) -> Vec<IndexLookup> {
-        Vec::new()
-    }
-
     /// Maps the path of a repository's metadata to the path of its files, such as `api/models/OWNER/NAME` to `OWNER/NAME/`. The access
     /// rules for the files then also protect the metadata. Returns `None` if no mapping is needed.
     fn described_path(&self, _path: &str) -> Option<String> {
@@ -354,13 +348,6 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Splits a name such as `CHANNEL/PACKAGE` after the folders of the origin, which a path on another host need not have.
     fn split_channel<'a>(&self, _name: &'a str) -> Option<(&'a str, &'a str)> {
-        None
-    }
-
-    /// Creates a search for the entry of the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it
-    /// appears in rewritten links. Returns `None` if the index cannot be searched. The caller must then assume that any index update may
-    /// have changed the file.
-    fn search_in(&self, _index_path: &str, _path: &str, _node_path: &str) -> Option<Search> {
         None
     }
 

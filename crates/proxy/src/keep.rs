@@ -15,7 +15,7 @@ use crate::origin::accounts::{WARM_FOR_REPAIR, mark_as_background};
 use crate::origin::hidden_failures::HIDDEN_FAILURE_HEADER;
 use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
-use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
+use crate::route::{LocatedResource, MirrorRouting, Route, Routes};
 
 pub use crate::mirror::trial::TrialOutcome;
 pub use crate::store::error::StoreError;
@@ -142,7 +142,7 @@ impl KeepablePath {
         };
         let preset = mirror.preset;
         let location = &located.place;
-        let lookups = preset.lookups(&location.path, &spelling::path(self.uri.path()));
+        let lookups = preset.family().index_paths(&location.path);
         let index_paths = lookups.into_iter().map(|lookup| lookup.path);
         let digest = content.digest.as_ref().and_then(|digest| digest.parse::<Digest>().ok());
         let mut paths = Vec::from_iter(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use straightway_mirrors::record::PageListing;
+use straightway_mirrors::ReleaseTable;
 
 const MAX_LISTING_BYTES: u64 = 8 << 20;
 const MAX_LISTED_VERSIONS: usize = 500_000;
@@ -13,7 +13,7 @@ const MAX_LISTED_VERSIONS: usize = 500_000;
 #[derive(Debug)]
 pub(crate) struct WithdrawalMemory {
     /// By the key and the version of a page.
-    pub(super) listings: Cache<(String, String), Arc<PageListing>, ListingWeighter>,
+    pub(super) listings: Cache<(String, String), Arc<ReleaseTable>, ListingWeighter>,
     /// The hashes of the versions that a page lists, with that page. They take far less memory than the listings of a large cache.
     pub(super) listed: Cache<u64, ()>,
     pub(super) hasher: RandomState,
@@ -23,8 +23,8 @@ pub(crate) struct WithdrawalMemory {
 #[derive(Clone)]
 pub(super) struct ListingWeighter;
 
-impl Weighter<(String, String), Arc<PageListing>> for ListingWeighter {
-    fn weight(&self, (key, version): &(String, String), listing: &Arc<PageListing>) -> u64 {
+impl Weighter<(String, String), Arc<ReleaseTable>> for ListingWeighter {
+    fn weight(&self, (key, version): &(String, String), listing: &Arc<ReleaseTable>) -> u64 {
         (key.len() + version.len() + listing.memory_bytes()) as u64
     }
 }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use straightway_mirrors::record::{ListingReader, PageListing};
+use straightway_mirrors::ReleaseTable;
 
 use super::artifact::{Artifact, PageHead};
 use super::service::Inventory;
@@ -40,9 +40,9 @@ impl Inventory<'_> {
         }
         let older_listings: Vec<_> =
             older_pages.iter().map(|page| self.listing_of(artifact, page)).collect();
-        let links = older_listings.iter().chain([&listing]).map(|it| it.first_link.as_deref());
+        let links = older_listings.iter().chain([&listing]).map(|it| it.entries().next()?.link());
         let public_keys: HashSet<_> = links
-            .flat_map(|link| self.holdings.anonymous_keys(artifact, &latest.path, link))
+            .flat_map(|link| self.holdings.anonymous_keys(artifact, &latest.path, link.as_deref()))
             .collect();
         for (page, listing) in older_pages.iter().zip(&older_listings) {
             // Another login may see more, and another index may have other files.
@@ -59,21 +59,24 @@ impl Inventory<'_> {
     }
 
     /// The listing tells nothing if the page is too long or unreadable, or if the scan has no time left to read it.
-    fn listing_of(&self, artifact: &Artifact, page: &PageHead) -> Arc<PageListing> {
+    fn listing_of(&self, artifact: &Artifact, page: &PageHead) -> Arc<ReleaseTable> {
         if page.is_gone {
-            return Arc::new(PageListing::gone());
+            return Arc::new(ReleaseTable::gone());
         }
         let version = page.etag.clone().unwrap_or_else(|| page.stored_ms.to_string());
         let id = (page.key.clone(), version);
         if let Some(listing) = self.memory.listings.get(&id) {
             return listing;
         }
-        let kind = artifact.name.kind.record_kind();
-        let Some(kind) = kind.filter(|_| self.has_time_for_pages()) else { return Arc::default() };
-        let Ok(text) = self.document(&page.key) else { return Arc::default() };
-        let mut reader = ListingReader::new(kind, &artifact.name.repository);
-        reader.push(text.unwrap_or_default().as_bytes());
-        let listing = Arc::new(reader.finish());
+        if !self.has_time_for_pages() {
+            return Arc::default();
+        }
+        let reader = artifact.name.kind.family().index_reader(&page.path);
+        let (Some(reader), Ok(text)) = (reader, self.document(&page.key)) else {
+            return Arc::default();
+        };
+        let listing =
+            Arc::new(reader.read(text.unwrap_or_default().as_bytes()).unwrap_or_default());
         self.memory.listings.insert(id, listing.clone());
         listing
     }

@@ -1,8 +1,6 @@
 //! Reproduces the requests with which npm installs one version of a package.
-use std::collections::HashMap;
 
-use serde::Deserialize;
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, ReleaseRow};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
@@ -13,36 +11,6 @@ use crate::lock::LockedPackage;
 /// The `Accept` header for npm's abbreviated package metadata. When offline, the mirror also serves this form to clients that request the
 /// full metadata.
 const ACCEPT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Package {
-    #[serde(rename = "dist-tags")]
-    tags: HashMap<String, String>,
-    versions: HashMap<String, Version>,
-    #[serde(rename = "policyRestrictions")]
-    restrictions: Restrictions,
-}
-
-/// The versions that a mirror's rules have taken off the document.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Restrictions {
-    #[expect(clippy::zero_sized_map_values, reason = "the document has an object, not a list")]
-    versions: HashMap<String, serde::de::IgnoredAny>,
-    /// One line for each reason.
-    message: String,
-}
-
-#[derive(Deserialize)]
-struct Version {
-    dist: Option<Dist>,
-}
-
-#[derive(Deserialize)]
-struct Dist {
-    tarball: Option<String>,
-}
 
 /// Adds an npm package's tarball and metadata to `lister`. `name` may specify a version, or a tag such as `latest`. Returns the resolved
 /// version.
@@ -55,23 +23,26 @@ pub(super) async fn list(
     let path = format!("{registry}{}", encode_request_target(&name.repository).replace('/', "%2f"));
     let request = ClientRequest { accept: Some(ACCEPT), ..lister.build_get(path) };
     let document = lister.fetch_document(request.clone()).await?;
-    let Package { tags, versions, restrictions } = document.json()?;
+    let table = document.table(name.kind)?;
+    if !table.is_package_page {
+        document.json::<serde::de::IgnoredAny>()?;
+    }
     let tag_or_version = name.version.as_deref().unwrap_or("latest");
-    let version = tags.get(tag_or_version).map_or(tag_or_version, String::as_str);
-    let link = versions.get(version).and_then(|entry| entry.dist.as_ref()?.tarball.as_ref());
-    let link = link.ok_or_else(|| {
-        if restrictions.versions.contains_key(version) {
-            let mut lines = restrictions.message.lines();
+    let version = table.tagged(tag_or_version).unwrap_or(tag_or_version);
+    let link = table.entry(version).and_then(ReleaseRow::link);
+    let link = &link.ok_or_else(|| {
+        if table.restricts(version) {
+            let mut lines = table.restriction_message.lines();
             let reason = lines.find(|line| {
                 line.split([' ', ',']).any(|word| word.ends_with(&format!("@{version}")))
             });
             return WarmError::NotInIndex(format!(
                 "{name} is refused: {}",
-                reason.unwrap_or(&restrictions.message)
+                reason.unwrap_or(&table.restriction_message)
             ));
         }
         let suggestion =
-            tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
+            table.tagged("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
         WarmError::NotInIndex(format!(
             "{name} is not in the registry; name a tag or an exact version{suggestion}. A new release may take minutes to appear"
         ))

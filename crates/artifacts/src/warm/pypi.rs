@@ -1,6 +1,6 @@
 //! Reproduces the requests with which pip and uv install one release of a Python project.
 use pep440_rs::Version;
-use straightway_mirrors::{ArtifactName, ProjectFile, UpstreamLocation};
+use straightway_mirrors::{Algorithm, ArtifactName, ReleaseRow, UpstreamLocation};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
@@ -11,11 +11,11 @@ use crate::lock::LockedPackage;
 const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 
 /// A file on a Python project page, with the version taken from its file name.
-struct ReleaseFile {
+struct ReleaseFile<'a> {
     version: String,
     /// The parsed version, used for ordering. `None` if the version is not valid under PEP 440.
     parsed_version: Option<Version>,
-    file: ProjectFile,
+    file: ReleaseRow<'a>,
 }
 
 /// Adds the selected files of a Python release in `index`, and their metadata, to `lister`. Returns the resolved version.
@@ -28,8 +28,9 @@ pub(super) async fn list(
     let request = lister.build_get(format!("{index}{}/", name.repository));
     let page =
         lister.fetch_document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
-    let files = ProjectFile::parse_page(&page.bytes).into_iter().filter_map(|file| {
-        let place = UpstreamLocation { host: None, path: file.name.clone(), query: None };
+    let table = page.table(name.kind)?;
+    let files = table.entries().filter_map(|file| {
+        let place = UpstreamLocation { host: None, path: file.name().to_owned(), query: None };
         let version = name.kind.subject(&place)?.version?;
         Some(ReleaseFile { parsed_version: version.parse().ok(), version, file })
     });
@@ -40,13 +41,13 @@ pub(super) async fn list(
         None => select_release(files, name.version.as_deref())
             .map_err(|reason| WarmError::unusable(&display_name, reason))?,
     };
-    let files = lister.options.selection.choose(&display_name, files, |file| &file.name)?;
-    let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
+    let files = lister.options.selection.choose(&display_name, files, |file| file.name())?;
+    let names: Vec<_> = files.iter().map(|file| file.name()).collect();
     lister.wheel_gap = locked_package.and_then(|package| package.find_wheel_gap(&names));
     // Also cache the HTML page, if the index has one, because pip before 22.2 cannot read JSON. Skip this if the links are signed, because
     // a second page would carry different signatures.
     if page.bytes.trim_ascii_start().starts_with(b"{")
-        && !files.iter().any(|file| file.link.contains('?'))
+        && !files.iter().any(|file| file.link().is_some_and(|link| link.contains('?')))
     {
         match lister.fetch_document(request).await {
             Err(error) if !error.is_client_error() => return Err(error),
@@ -54,8 +55,8 @@ pub(super) async fn list(
         }
     }
     for file in files {
-        let path = lister.resolve_link(&page, &file.link)?;
-        if file.has_metadata {
+        let path = lister.resolve_link(&page, &file.link().unwrap_or_default())?;
+        if file.has_metadata() {
             let (base_path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
             let metadata = WantedResponse::file(
                 lister.build_get(format!("{base_path}.metadata{query}")),
@@ -63,9 +64,9 @@ pub(super) async fn list(
             );
             lister.wanted_responses.push(WantedResponse { is_file: false, ..metadata });
         }
-        let archive = WantedResponse::file(lister.build_get(path), file.len);
+        let archive = WantedResponse::file(lister.build_get(path), file.size());
         let allowed_digests =
-            locked_package.map(|package| package.digests_of(&file.name)).unwrap_or_default();
+            locked_package.map(|package| package.digests_of(file.name())).unwrap_or_default();
         lister.wanted_responses.push(WantedResponse { allowed_digests, ..archive });
     }
     Ok(version)
@@ -73,11 +74,11 @@ pub(super) async fn list(
 
 /// Selects the release that matches the pinned `package`, and returns its version and needed files. Includes yanked files, because
 /// installers accept them when pinned.
-fn select_locked_release(
-    files: &[ReleaseFile],
+fn select_locked_release<'a>(
+    files: &[ReleaseFile<'a>],
     package: &LockedPackage,
     index: &str,
-) -> Result<(String, Vec<ProjectFile>), WarmError> {
+) -> Result<(String, Vec<ReleaseRow<'a>>), WarmError> {
     let unusable = |reason| WarmError::unusable(&format!("{} in {index}", package.name), reason);
     if files.is_empty() {
         return Err(unusable("has a page without files; check the mirror's login".to_owned()));
@@ -94,8 +95,14 @@ fn select_locked_release(
                     || parsed_version.is_some() && entry.parsed_version == parsed_version
             })
         };
-        let offered_files: Vec<_> =
-            release_files().map(|entry| (&*entry.file.name, entry.file.digest.as_ref())).collect();
+        let sha256_of = |entry: &ReleaseFile<'_>| {
+            entry.file.digest().filter(|digest| digest.algorithm() == Algorithm::Sha256)
+        };
+        let digests: Vec<_> = release_files().map(sha256_of).collect();
+        let offered_files: Vec<_> = release_files()
+            .zip(&digests)
+            .map(|(entry, digest)| (entry.file.name(), digest.as_ref()))
+            .collect();
         match package.select_files(&offered_files) {
             Err(reason) => error = unusable(reason),
             Ok(needed_flags) => {
@@ -105,10 +112,7 @@ fn select_locked_release(
                     .collect();
                 let version =
                     selected_files.first().map_or(version, |entry| &entry.version).to_owned();
-                return Ok((
-                    version,
-                    selected_files.into_iter().map(|entry| entry.file.clone()).collect(),
-                ));
+                return Ok((version, selected_files.into_iter().map(|entry| entry.file).collect()));
             }
         }
     }
@@ -117,15 +121,15 @@ fn select_locked_release(
 
 /// Selects a release as pip would, and returns its version and files. This is `requested_version`, or else the newest version that is not
 /// yanked. A pre-release is chosen only if there is no final release.
-fn select_release(
-    mut files: Vec<ReleaseFile>,
+fn select_release<'a>(
+    mut files: Vec<ReleaseFile<'a>>,
     requested_version: Option<&str>,
-) -> Result<(String, Vec<ProjectFile>), String> {
-    let has_version = |entry: &ReleaseFile, version: &str, parsed_version: &Option<Version>| {
+) -> Result<(String, Vec<ReleaseRow<'a>>), String> {
+    let has_version = |entry: &ReleaseFile<'_>, version: &str, parsed_version: &Option<Version>| {
         entry.version == version
             || parsed_version.is_some() && entry.parsed_version == *parsed_version
     };
-    let available_files = files.iter().filter(|entry| !entry.file.is_yanked);
+    let available_files = files.iter().filter(|entry| !entry.file.is_yanked());
     let newest_version = available_files.max_by_key(|entry| {
         (
             entry.parsed_version.as_ref().map(|parsed_version| !parsed_version.any_prerelease()),
@@ -138,8 +142,8 @@ fn select_release(
         .ok_or("has no release that is not yanked")?;
     let parsed_version = target_version.parse().ok();
     files.retain(|entry| has_version(entry, target_version, &parsed_version));
-    if files.iter().any(|entry| !entry.file.is_yanked) {
-        files.retain(|entry| !entry.file.is_yanked);
+    if files.iter().any(|entry| !entry.file.is_yanked()) {
+        files.retain(|entry| !entry.file.is_yanked());
     }
     let version = files.first().map(|entry| entry.version.clone()).ok_or_else(|| {
         let suggestion = newest_version.as_ref().map(|newest_version| {
@@ -154,13 +158,19 @@ fn select_release(
 
 #[cfg(test)]
 mod tests {
+    use straightway_mirrors::record::RecordKind;
+
     use super::*;
 
     /// A `!` marks a yanked file.
     fn chosen(versions: &str, named: Option<&str>) -> Option<(String, usize)> {
-        let files = versions.split(' ').map(|text| {
+        let link = |text: &str| {
+            format!("<a href='/a.zip' {}>", if text.ends_with('!') { "data-yanked" } else { "" })
+        };
+        let page: String = versions.split(' ').map(link).collect();
+        let table = RecordKind::PyPi.family().index_reader("")?.read(page.as_bytes())?;
+        let files = versions.split(' ').zip(table.entries()).map(|(text, file)| {
             let version = text.trim_end_matches('!').to_owned();
-            let file = ProjectFile { is_yanked: version != text, ..ProjectFile::default() };
             ReleaseFile { parsed_version: version.parse().ok(), version, file }
         });
         select_release(files.collect(), named).ok().map(|(version, files)| (version, files.len()))

@@ -1,10 +1,11 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest, is_hex};
-use crate::index_table::{IndexFormat, RowScanner, scan_file_prefix, scan_lines, text_of};
-use crate::lookup::{IndexEntry, Search};
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
+use crate::releases::{
+    IndexEntry, IndexReader, NewRow, RowScanner, Search, scan_file_prefix, scan_lines, text_of,
+};
 use crate::resource::{FreshnessClass, Resource};
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile, PathAction};
@@ -23,26 +24,33 @@ const MAX_DEPTH: usize = 4;
 const MAX_INDEXED_FILES: usize = 4096;
 const MAX_NAME_BYTES: usize = 256;
 
-/// Rows by a file's path, with its SHA-256.
-const RELEASE: IndexFormat = IndexFormat {
-    name: "Release",
-    scanner: || {
-        scan_lines(|line, table| {
-            if let Some((digest, path)) = parse_release_line(line) {
-                table.push(path, [digest.hex().as_bytes()]);
-            }
-        })
-    },
-};
-const PACKAGES: IndexFormat =
-    IndexFormat { name: "Packages", scanner: || scan_file_prefix(false, scan_packages()) };
-const PACKAGES_GZ: IndexFormat =
-    IndexFormat { name: "Packages.gz", scanner: || scan_file_prefix(true, scan_packages()) };
-
 #[derive(Debug)]
 pub(super) struct Apt;
 
-impl PackageKind for Apt {}
+impl PackageKind for Apt {
+    fn index_reader(&self, path: &str) -> Option<IndexReader> {
+        Some(IndexReader::new(match file_name(path) {
+            "Packages" => scan_file_prefix(false, scan_packages()),
+            "Packages.gz" => scan_file_prefix(true, scan_packages()),
+            name if is_release(name) => scan_release(),
+            _ => return None,
+        }))
+    }
+
+    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
+        let name = file_name(index_path);
+        if self.classify(path, "")?.class == FreshnessClass::Immutable {
+            return matches!(name, "Packages" | "Packages.gz")
+                .then(|| search_packages(index_path, path));
+        }
+        let member =
+            path.strip_prefix(parent(index_path)).filter(|member| *member != "Release.gpg")?;
+        let member = percent_decode(member).into_owned();
+        Some(Search::new(move |table, _| {
+            Some(IndexEntry::new(None, table.rows_with_key(&member).next()?.digest()))
+        }))
+    }
+}
 
 impl Preset for Apt {
     fn about(&self) -> &'static PresetInfo {
@@ -168,21 +176,6 @@ impl Preset for Apt {
         })
     }
 
-    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
-        let name = file_name(index_path);
-        if self.classify(path, "")?.class == FreshnessClass::Immutable {
-            let format = [PACKAGES, PACKAGES_GZ].into_iter().find(|format| format.name == name)?;
-            return Some(search_packages(format, index_path, path));
-        }
-        let member =
-            path.strip_prefix(parent(index_path)).filter(|member| *member != "Release.gpg")?;
-        let member = percent_decode(member).into_owned();
-        Some(Search::new(RELEASE, move |table| {
-            let [hex] = table.text_row(&member)?;
-            Some(IndexEntry::new(None, Digest::from_hex(Algorithm::Sha256, hex)))
-        }))
-    }
-
     fn members(&self, path: &str, index: &[u8]) -> Vec<IndexedFile> {
         let is_safe_name = |name: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(&byte);
@@ -205,6 +198,15 @@ fn is_release(name: &str) -> bool {
     matches!(name, "InRelease" | "Release")
 }
 
+/// Makes rows by a file's path, with its SHA-256.
+fn scan_release() -> RowScanner {
+    scan_lines(|line, table| {
+        if let Some((digest, path)) = parse_release_line(line) {
+            table.add_row(&NewRow { key: path, digest: &digest.hex(), ..NewRow::default() });
+        }
+    })
+}
+
 /// Parses a ` HASH SIZE NAME` line of a `Release` file into the SHA-256 and the file name.
 fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
     let mut words = std::str::from_utf8(line.strip_prefix(b" ")?).ok()?.split_ascii_whitespace();
@@ -214,17 +216,17 @@ fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
 
 /// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index_path`. A stanza matches if its `Filename` is
 /// a suffix of `path`. `Filename` is relative to the repository URL in apt's sources, which the node does not know.
-fn search_packages(format: IndexFormat, index_path: &str, path: &str) -> Search {
+fn search_packages(index_path: &str, path: &str) -> Search {
     let index_path = format!("/{}", percent_decode(index_path));
     let path = format!("/{}", percent_decode(path));
-    Search::new(format, move |table| {
-        table.rows_of(file_name(&path)).find_map(|row| {
-            let [name, hex] = row.map(text_of);
-            let root = path.strip_suffix(name).filter(|root| root.ends_with('/'))?;
+    Search::new(move |table, _| {
+        table.rows_with_key(file_name(&path)).find_map(|row| {
+            let name = row.link()?;
+            let root = path.strip_suffix(&name).filter(|root| root.ends_with('/'))?;
             // Check that the index and the package are in the same repository. Another repository on this origin may have a different file
             // with the same name.
             let relative_index = index_path.strip_prefix(root)?;
-            let digest = Digest::from_hex(Algorithm::Sha256, hex)?;
+            let digest = row.digest()?;
             (relative_index.starts_with("dists/") || name.starts_with(parent(relative_index)))
                 .then(|| IndexEntry::new(None, Some(digest)))
         })
@@ -244,7 +246,12 @@ fn scan_packages() -> RowScanner {
         }
         let is_complete = !path.is_empty() && !hex.is_empty();
         if is_complete {
-            table.push(file_name(&path), [path.as_bytes(), hex.as_bytes()]);
+            table.add_row(&NewRow {
+                key: file_name(&path),
+                link: &path,
+                digest: &hex,
+                ..NewRow::default()
+            });
         }
         if is_complete || line.trim_ascii().is_empty() {
             path.clear();

@@ -4,13 +4,14 @@
 use serde::Deserialize;
 
 use crate::client_setup::{ClientSetup, ClientToken};
-use crate::digest::{Algorithm, Digest};
+use crate::digest::Digest;
 use crate::document::Rewrite;
 use crate::document::parse_bounded;
-use crate::index_table::{IndexFormat, scan_lines};
-use crate::lookup::{IndexEntry, IndexLookup, Search, search_document};
 use crate::path::percent_decode;
 use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
+use crate::releases::{
+    IndexEntry, IndexPath, IndexReader, NewRow, ReleaseTable, Search, scan_document, scan_lines,
+};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, PathAction};
@@ -22,18 +23,6 @@ const DOWNLOAD_PREFIX: &str = "-/crates";
 /// URL.
 const MAX_WORD_BYTES: usize = 256;
 const MAX_TEMPLATE_BYTES: usize = 2048;
-/// Rows by version, with the checksum.
-const INDEX_FILE: IndexFormat = IndexFormat {
-    name: "crate",
-    scanner: || {
-        scan_lines(|line, table| {
-            if let Ok(Release { vers, cksum }) = serde_json::from_slice(line) {
-                table.push(&vers, [cksum.as_bytes()]);
-            }
-        })
-    },
-};
-
 #[derive(Debug)]
 pub(super) struct Crates;
 
@@ -51,7 +40,31 @@ struct Release {
     cksum: String,
 }
 
-impl PackageKind for Crates {}
+impl PackageKind for Crates {
+    fn index_paths(&self, path: &str) -> Vec<IndexPath> {
+        let Some((name, _)) = parse_download_path(path) else { return Vec::new() };
+        [index_path(&name), CONFIG.to_owned()]
+            .map(|path| IndexPath { path, resource: Resource::index(None) })
+            .into()
+    }
+
+    fn index_reader(&self, path: &str) -> Option<IndexReader> {
+        Some(IndexReader::new(if path == CONFIG {
+            scan_document(add_template)
+        } else {
+            scan_lines(add_release)
+        }))
+    }
+
+    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
+        let (name, version) = parse_download_path(path)?;
+        Some(if index_path == CONFIG {
+            search_link(name, version)
+        } else {
+            search_checksum(version)
+        })
+    }
+}
 
 impl Preset for Crates {
     fn about(&self) -> &'static PresetInfo {
@@ -128,30 +141,6 @@ impl Preset for Crates {
         }
     }
 
-    fn lookups(&self, path: &str, _node_path: &str) -> Vec<IndexLookup> {
-        let Some((name, version)) = parse_download_path(path) else { return Vec::new() };
-        let index = index_path(&name);
-        let checksum_search = search_index(version.clone());
-        let link_search = search_document(move |bytes, entry| {
-            let Config { dl: template, needs_login } = serde_json::from_slice(bytes).ok()?;
-            let template =
-                Some(template).filter(|template| template.len() <= MAX_TEMPLATE_BYTES)?;
-            Some(IndexEntry {
-                link: Some(build_download_url(&template, &name, &version, entry.digest.as_ref()?)),
-                digest: None,
-                needs_login: needs_login == Some(true),
-            })
-        });
-        vec![
-            IndexLookup { path: index, resource: Resource::index(None), search: checksum_search },
-            IndexLookup {
-                path: CONFIG.to_owned(),
-                resource: Resource::index(None),
-                search: link_search,
-            },
-        ]
-    }
-
     fn ties(&self, path: &str) -> Option<IndexRelations> {
         Some(match parse_download_path(path) {
             Some((name, _)) => IndexRelations::file(index_path(&name)),
@@ -163,10 +152,6 @@ impl Preset for Crates {
         })
     }
 
-    fn search_in(&self, _index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
-        parse_download_path(path).map(|(_, version)| search_index(version))
-    }
-
     fn with_login(&self, document: &[u8], is_required: bool) -> Option<String> {
         let mut config: serde_json::Value = parse_bounded(document).ok()?;
         let fields = config.as_object_mut()?;
@@ -176,11 +161,39 @@ impl Preset for Crates {
     }
 }
 
+/// Makes a row by version, with the checksum.
+fn add_release(line: &[u8], table: &mut ReleaseTable) {
+    if let Ok(Release { vers, cksum }) = serde_json::from_slice(line) {
+        table.add_row(&NewRow { key: &vers, digest: &cksum, ..NewRow::default() });
+    }
+}
+
+/// Makes the one row of `config.json`, whose link is the template of all downloads.
+fn add_template(config: &[u8], table: &mut ReleaseTable) {
+    if let Ok(Config { dl: template, needs_login }) = serde_json::from_slice(config)
+        && template.len() <= MAX_TEMPLATE_BYTES
+    {
+        table.links_need_login = needs_login == Some(true);
+        table.add_row(&NewRow { link: &template, ..NewRow::default() });
+    }
+}
+
 /// Finds the checksum of a version in the index file of its crate.
-fn search_index(version: String) -> Search {
-    Search::new(INDEX_FILE, move |table| {
-        let [checksum] = table.text_row(&version)?;
-        Some(IndexEntry::new(None, Digest::from_hex(Algorithm::Sha256, checksum)))
+fn search_checksum(version: String) -> Search {
+    Search::new(move |table, _| {
+        Some(IndexEntry::new(None, table.rows_with_key(&version).next()?.digest()))
+    })
+}
+
+/// Makes the link of a version whose checksum is known.
+fn search_link(name: String, version: String) -> Search {
+    Search::new(move |table, entry| {
+        let template = table.rows().next()?.link().unwrap_or_default();
+        Some(IndexEntry {
+            link: Some(build_download_url(&template, &name, &version, entry.digest.as_ref()?)),
+            digest: None,
+            needs_login: table.links_need_login,
+        })
     })
 }
 

@@ -6,9 +6,9 @@ use sha1::Digest as _;
 
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
-use crate::lookup::{IndexEntry, IndexLookup, search_document};
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, header};
+use crate::releases::{IndexEntry, IndexPath, IndexReader, NewRow, Search, scan_document, text_of};
 use crate::resource::Resource;
 use crate::sha256::Sha256;
 use crate::subject::RequestedArtifact;
@@ -21,7 +21,35 @@ const METADATA: &str = "maven-metadata.xml";
 #[derive(Debug)]
 pub(super) struct Maven;
 
-impl PackageKind for Maven {}
+impl PackageKind for Maven {
+    fn index_paths(&self, path: &str) -> Vec<IndexPath> {
+        // Look up `.sha1` files only for releases. If a file can change, its checksum file may describe a different version.
+        if !is_released(path)
+            || path
+                .rsplit('.')
+                .next()
+                .is_some_and(|extension| SIDECAR_EXTENSIONS.contains(&extension))
+        {
+            return Vec::new();
+        }
+        vec![IndexPath { path: format!("{path}.sha1"), resource: Resource::package() }]
+    }
+
+    fn index_reader(&self, path: &str) -> Option<IndexReader> {
+        let reader = || {
+            IndexReader::new(scan_document(|text, table| {
+                table.add_row(&NewRow { digest: text_of(text), ..NewRow::default() });
+            }))
+        };
+        path.strip_suffix(".sha1").map(|_| reader().with_digests(parse_sha1_file))
+    }
+
+    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
+        (index_path.strip_suffix(".sha1") == Some(path)).then(|| {
+            Search::new(|table, _| Some(IndexEntry::new(None, table.rows().next()?.digest())))
+        })
+    }
+}
 
 impl Preset for Maven {
     fn about(&self) -> &'static PresetInfo {
@@ -111,25 +139,6 @@ impl Preset for Maven {
             .then(|| if is_released(path) { Resource::package() } else { Resource::mutable_file() })
     }
 
-    fn lookups(&self, path: &str, _node_path: &str) -> Vec<IndexLookup> {
-        // Look up `.sha1` files only for releases. If a file can change, its checksum file may describe a different version.
-        if !is_released(path)
-            || path
-                .rsplit('.')
-                .next()
-                .is_some_and(|extension| SIDECAR_EXTENSIONS.contains(&extension))
-        {
-            return Vec::new();
-        }
-        let search = search_document(|bytes, _| {
-            // Try every word, because a `.sha1` file may have the file name before or after the digest.
-            let mut words = std::str::from_utf8(bytes).ok()?.split_whitespace();
-            let digest = words.find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word));
-            Some(IndexEntry::new(None, digest))
-        });
-        vec![IndexLookup { path: format!("{path}.sha1"), resource: Resource::package(), search }]
-    }
-
     fn ties(&self, path: &str) -> Option<IndexRelations> {
         if is_released(path) {
             return None;
@@ -176,6 +185,11 @@ impl Preset for Maven {
         digest_from_header("x-checksum-sha256", Algorithm::Sha256)
             .or_else(|| digest_from_header("x-checksum-sha1", Algorithm::Sha1))
     }
+}
+
+/// Tries every word, because a `.sha1` file may have the file name before or after the digest.
+fn parse_sha1_file(text: &str) -> Option<Digest> {
+    text.split_whitespace().find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word))
 }
 
 /// Whether `path` is a file of a fixed release (`GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`). False for snapshots and for aliases such as

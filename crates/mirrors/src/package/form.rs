@@ -9,7 +9,7 @@ use memchr::memmem;
 use super::error::PackageError;
 use super::upload::Upload;
 use crate::digest::{Algorithm, Digest};
-use crate::kinds::pypi::preset::{normalize_name, parse_archive_name};
+use crate::kinds::pypi::names::{normalize_name, parse_archive_name};
 use crate::record::RecordKind;
 
 /// Each classifier and each dependency is a part.

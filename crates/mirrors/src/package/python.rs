@@ -4,7 +4,7 @@ use pep440_rs::Version;
 use super::archive::{ExtractedFiles, SeekRead, digests_of};
 use super::error::ArchiveFault;
 use crate::digest::Algorithm;
-use crate::kinds::pypi::preset::{normalize_name, parse_archive_name};
+use crate::kinds::pypi::names::{normalize_name, parse_archive_name};
 use crate::record::{ArtifactRecord, RecordKind, RecordedFile};
 
 pub(super) const WHEEL_METADATA: &str = "METADATA";

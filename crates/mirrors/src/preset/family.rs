@@ -2,6 +2,7 @@
 use super::Preset;
 use crate::install_item::InstallItem;
 use crate::kind::RecordKind;
+use crate::releases::{IndexPath, IndexReader, Search};
 
 /// How a service names and stores what it serves. Shared code branches on this, and never on a kind of package.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +19,23 @@ pub enum Family {
 pub trait PackageKind: Preset {
     /// The name under which records of this kind are stored. `None` if its versions cannot be kept.
     fn stored_kind(&self) -> Option<RecordKind> {
+        None
+    }
+
+    /// Returns the indexes that may state the link or the digest of the file at `path`, in the order in which they are searched.
+    fn index_paths(&self, _path: &str) -> Vec<IndexPath> {
+        Vec::new()
+    }
+
+    /// Begins to read the index at `path`, in any of its forms. Returns `None` if the node cannot read it.
+    fn index_reader(&self, _path: &str) -> Option<IndexReader> {
+        None
+    }
+
+    /// Creates a search for the file at `path` in the table of the index at `index_path`. `node_path` is the file's full path on the node, as
+    /// it appears in rewritten links. Returns `None` if the index cannot be searched. The caller must then assume that any index update
+    /// may have changed the file.
+    fn search_in(&self, _index_path: &str, _path: &str, _node_path: &str) -> Option<Search> {
         None
     }
 
@@ -48,6 +66,21 @@ impl Family {
     /// Whether this is any kind of package.
     pub fn is_package(self) -> bool {
         self.package().is_some()
+    }
+
+    /// See [`PackageKind::index_paths`].
+    pub fn index_paths(self, path: &str) -> Vec<IndexPath> {
+        self.package().map(|kind| kind.index_paths(path)).unwrap_or_default()
+    }
+
+    /// See [`PackageKind::index_reader`].
+    pub fn index_reader(self, path: &str) -> Option<IndexReader> {
+        self.package()?.index_reader(path)
+    }
+
+    /// See [`PackageKind::search_in`].
+    pub fn search_in(self, index_path: &str, path: &str, node_path: &str) -> Option<Search> {
+        self.package()?.search_in(index_path, path, node_path)
     }
 
     /// How the node follows an install, if it can.

@@ -7,13 +7,11 @@
 //! ```
 //! To add an artifact kind, implement [`KindRules`] in a new file and add a variant to [`RecordKind`].
 pub(crate) mod artifact;
-pub(crate) mod listing;
 pub(crate) mod names;
 mod page_choice;
 mod page_excerpt;
 mod page_writer;
 mod readers;
-mod releases;
 pub(crate) mod rules;
 mod stored;
 
@@ -28,13 +26,11 @@ pub(crate) use crate::kinds::npm::record::{tarball_name, to_recorded_entry};
 pub use crate::kinds::oci::record as image;
 pub(crate) use artifact::MAX_ALIASES;
 pub use artifact::{ArtifactRecord, RecordedFile, Referrer};
-pub use listing::{ListingReader, PageListing};
 pub use names::{encoded_path, is_safe_path};
 pub(crate) use names::{is_lower_hex, is_safe_relative_path};
 pub use page_choice::{StoredPage, choose_pages};
 pub use page_excerpt::{PageEntry, PageExcerpt};
 pub use page_writer::PageWriter;
 pub use readers::{Audience, FileReaders};
-pub use releases::{ReleaseDate, ReleaseList, ReleaseReader, parse_time};
 pub use rules::{KindRules, PackagePage, PageAddition, PageEdits, PageMergeMode};
 pub use stored::{RecordReason, StoredRecord, TagTarget};

@@ -34,7 +34,8 @@ fn download(plan: &mut InstallPlan, count: usize) {
 }
 
 fn follow(plan: &mut InstallPlan, guess: &Guess, document: &Value) {
-    let table = read_table(guess.format().unwrap(), document.to_string().as_bytes(), 11);
+    assert!(guess.has_dependencies());
+    let table = read_table("npm", guess.item.path(), document.to_string().as_bytes(), 11);
     if let Some(chosen) = guess.choose(&table) {
         plan.follow(guess, &chosen);
     }

@@ -17,6 +17,7 @@ mod packing;
 mod page_writer;
 mod read_only;
 mod registries;
+mod releases;
 mod repodata;
 mod rewriter;
 mod table;

@@ -6,16 +6,17 @@ use straightway_mirrors::package::describe_package;
 use straightway_mirrors::record::RecordKind::{Npm, PyPi};
 use straightway_mirrors::record::image::{referrer_list, tags_in};
 use straightway_mirrors::record::{
-    ArtifactRecord, ListingReader, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordKind,
-    ReleaseDate, ReleaseReader, description_in,
+    ArtifactRecord, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordKind, description_in,
 };
-use straightway_mirrors::{Audit, ListedFile, ProjectFile, TableRow, find_preset};
+use straightway_mirrors::{Audit, ListedFile, ReleaseDate, TableRow, find_preset};
 use straightway_testing::{CountingAllocator, peak_bytes};
 
 use crate::packing::tar_gz_of;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator::new();
+
+use crate::table::read_table;
 
 const MIB: usize = 1 << 20;
 const VERSION: &str = r#""dist":{"tarball":"/a/-/a-1.tgz"}"#;
@@ -69,12 +70,8 @@ fn rewritten(kind: RecordKind, source: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns whether the listing has version 1, and its date.
 fn listed_and_dated(kind: RecordKind, source: &[u8]) -> (bool, ReleaseDate) {
-    let mut listing = ListingReader::new(kind, "a");
-    source.chunks(MIB).for_each(|chunk| listing.push(chunk));
-    let is_listed = listing.finish().omits("1", "a-1.tgz") == Some(false);
-    let mut releases = ReleaseReader::new(kind);
-    source.chunks(MIB).for_each(|chunk| releases.push(chunk));
-    (is_listed, releases.finish().date_of("1"))
+    let table = read_table(kind.name(), if kind == Npm { "a" } else { "simple/a/" }, source, MIB);
+    (table.omits("1", "a-1.tgz") == Some(false), table.date_of("1"))
 }
 
 #[test]
@@ -99,7 +96,15 @@ fn an_audit_of_any_shape_is_filtered_in_a_few_times_its_length() {
 #[test]
 fn npm_documents_are_bounded() {
     let kept = format!(r#"{{"versions":{{"1":{{{VERSION},"x":%}}}}}}"#);
-    let shapes = [r#"{"x":%}"#, r#"{"time":{"x":%}}"#, r#"{"versions":{"1":%}}"#, &kept];
+    let shapes = [
+        r#"{"x":%}"#,
+        r#"{"time":%}"#,
+        r#"{"versions":%}"#,
+        r#"{"dist-tags":%}"#,
+        r#"{"time":{"x":%}}"#,
+        r#"{"versions":{"1":%}}"#,
+        &kept,
+    ];
     // The shorter ones are about as dense as a document may be.
     for len in [MIB / 8, MIB, 3 * MIB] {
         assert_bounded(len, &shapes, |text| {
@@ -115,7 +120,6 @@ fn python_pages_are_bounded() {
     assert_bounded(3 * MIB, &shapes, |text| {
         rewritten(PyPi, text);
         listed_and_dated(PyPi, text);
-        ProjectFile::parse_page(text);
     });
 }
 
@@ -127,10 +131,11 @@ fn digest_tables_are_bounded() {
     ] {
         assert_bounded(3 * MIB, &[shape], |text| {
             let preset = find_preset(kind).unwrap();
-            let search = preset.search_in(index, file, &format!("/{file}")).unwrap();
-            let mut reader = search.format.reader();
-            reader.feed(text);
-            search.run(&reader.finish().unwrap(), &mut straightway_mirrors::IndexEntry::default());
+            let search = preset.family().search_in(index, file, &format!("/{file}")).unwrap();
+            search.run(
+                &read_table(kind, index, text, usize::MAX),
+                &mut straightway_mirrors::IndexEntry::default(),
+            );
         });
     }
 }

@@ -49,7 +49,7 @@ fn no_character_at_any_place_of_a_path_causes_a_panic() {
                 let place =
                     kind.locate(&path, Some(&format!("ns={odd}")), Origin { host: "a", path: "" });
                 kind.classify(&place.path, odd);
-                kind.lookups(&place.path, &path);
+                kind.family().index_paths(&place.path);
             }
         }
     }
@@ -304,9 +304,10 @@ fn crates_fills_in_the_link_as_cargo_does() {
 #[test]
 fn a_search_skips_an_overlong_record() {
     let line = |digits: &str| format!("{{\"vers\":\"1.0.0\",\"cksum\":\"{digits}\"}}\n");
-    let search = preset("crates").lookups("-/crates/a/1.0.0/download", "").remove(0).search;
+    let search =
+        preset("crates").family().search_in("1/a", "-/crates/a/1.0.0/download", "").unwrap();
     let index = [" ".repeat(5 << 20), line(&"0".repeat(64)), line(SHA256)].concat();
-    let table = read_table(search.format, index.as_bytes(), 5 << 20);
+    let table = read_table("crates", "1/a", index.as_bytes(), 5 << 20);
     let mut entry = IndexEntry::default();
     assert!(search.run(&table, &mut entry));
     assert_eq!(entry.digest.unwrap().hex(), SHA256);

@@ -1,8 +1,7 @@
 //! Short forms of what presets say, for tables.
 use http::{HeaderMap, HeaderName};
 use straightway_mirrors::{
-    FreshnessClass, IndexEntry, IndexFormat, IndexTable, Origin, Preset, Resource, StorageForm,
-    find_preset,
+    FreshnessClass, IndexEntry, Origin, Preset, ReleaseTable, Resource, StorageForm, find_preset,
 };
 
 pub(crate) const SHA1: &str = "a9993e364706816aba3e25717850c26c9cd0d89d";
@@ -67,11 +66,11 @@ pub(crate) fn assert_promise(name: &str, lines: &[(&'static str, &str)], expecte
 }
 
 pub(crate) fn lookup_paths(name: &str, path: &str) -> Vec<String> {
-    preset(name).lookups(path, "").into_iter().map(|lookup| lookup.path).collect()
+    preset(name).family().index_paths(path).into_iter().map(|lookup| lookup.path).collect()
 }
 
-pub(crate) fn read_table(format: IndexFormat, document: &[u8], step: usize) -> IndexTable {
-    let mut reader = format.reader();
+pub(crate) fn read_table(name: &str, index: &str, document: &[u8], step: usize) -> ReleaseTable {
+    let mut reader = preset(name).family().index_reader(index).unwrap();
     document.chunks(step).for_each(|piece| reader.feed(piece));
     reader.finish().unwrap()
 }
@@ -92,10 +91,10 @@ pub(crate) fn assert_found(
     };
     for step in [usize::MAX, 7, 1] {
         let mut entry = IndexEntry::default();
-        let lookups = preset(name).lookups(path, &format!("/{name}/{path}"));
-        for (lookup, document) in lookups.into_iter().zip(documents) {
-            let table = read_table(lookup.search.format, filled(document).as_bytes(), step);
-            lookup.search.run(&table, &mut entry);
+        for (index, document) in lookup_paths(name, path).iter().zip(documents) {
+            let table = read_table(name, index, filled(document).as_bytes(), step);
+            let search = preset(name).family().search_in(index, path, &format!("/{name}/{path}"));
+            search.unwrap().run(&table, &mut entry);
         }
         assert_eq!(entry, expected, "{path} in pieces of {step}");
     }

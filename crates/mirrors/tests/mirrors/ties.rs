@@ -9,8 +9,8 @@ use straightway_mirrors::{IndexEntry, PRESETS};
 use crate::table::{SHA256, filled, preset, read_table};
 
 fn found(name: &str, index: &str, path: &str, document: &[u8], step: usize) -> Option<IndexEntry> {
-    let search = preset(name).search_in(index, path, &format!("/{path}"))?;
-    let table = read_table(search.format, document, step);
+    let search = preset(name).family().search_in(index, path, &format!("/{path}"))?;
+    let table = read_table(name, index, document, step);
     let mut entry = IndexEntry::default();
     search.run(&table, &mut entry).then_some(entry)
 }

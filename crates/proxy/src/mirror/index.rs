@@ -5,9 +5,9 @@ use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
-use straightway_mirrors::{IndexEntry, IndexLookup, Preset};
+use straightway_mirrors::{IndexEntry, IndexPath, Preset, Search};
 
-use super::index_tables::{IndexSource, read_table};
+use super::index_tables::IndexSource;
 use super::keys;
 use super::reader::ReadFailure;
 use crate::error::ProxyError;
@@ -62,15 +62,16 @@ pub(super) async fn find_entry<'a>(
     mirror_request: &'a MirrorRequest,
     preset: &dyn Preset,
 ) -> Result<&'a IndexEntry, IndexReadError> {
-    let lookups = |file_path: &str| {
-        // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
-        // recognize that spelling.
-        let spelled_lookups = preset.lookups(mirror_request.located.upstream_path(), file_path);
-        if spelled_lookups.is_empty() {
-            preset.lookups(&mirror_request.located.place.path, file_path)
-        } else {
-            spelled_lookups
-        }
+    let family = preset.family();
+    // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
+    // recognize that spelling.
+    let indexes = || {
+        let spellings = [mirror_request.located.upstream_path(), mirror_request.path()];
+        spellings
+            .into_iter()
+            .map(|path| (path, family.index_paths(path)))
+            .find(|(_, indexes)| !indexes.is_empty())
+            .unwrap_or_default()
     };
     let search = || async {
         // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
@@ -89,20 +90,28 @@ pub(super) async fn find_entry<'a>(
         let requested_path = spelling::path(request.original.path_and_query.path()).into_owned();
         let mut paths = vec![requested_path.clone()];
         paths.extend(imported_path(&request.route, &mirror_request.located));
+        let (path, indexes) = indexes();
         for file_path in paths {
-            for lookup_index in 0..lookups(&file_path).len() {
+            for index in &indexes {
                 let mut next_source =
                     Some(if must_revalidate { IndexCopy::Revalidated } else { IndexCopy::Stored });
-                while let Some((source, lookup)) =
-                    next_source.zip(lookups(&file_path).into_iter().nth(lookup_index))
+                while let Some(source) = next_source
+                    && let Some(lookup) = family.search_in(&index.path, path, &file_path)
                 {
-                    next_source =
-                        search(mirrors, request, mirror_request, lookup, &mut entry, source)
-                            .await
-                            .unwrap_or_else(|error| {
-                                first_error.get_or_insert(error);
-                                None
-                            });
+                    next_source = search(
+                        mirrors,
+                        request,
+                        mirror_request,
+                        index.clone(),
+                        lookup,
+                        &mut entry,
+                        source,
+                    )
+                    .await
+                    .unwrap_or_else(|error| {
+                        first_error.get_or_insert(error);
+                        None
+                    });
                 }
                 // A link to another path counts only with a digest, or else it would let an unverified file be stored despite
                 // `first_error`.
@@ -144,7 +153,8 @@ async fn search(
     mirrors: &Arc<MirrorService>,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
-    IndexLookup { path, resource, search }: IndexLookup,
+    IndexPath { path, resource }: IndexPath,
+    search: Search,
     entry: &mut IndexEntry,
     source: IndexCopy,
 ) -> Result<Option<IndexCopy>, IndexReadError> {
@@ -207,16 +217,16 @@ async fn search(
     // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
     let is_unconfirmed = served == ProxyCacheOutcome::Stale
         || served == ProxyCacheOutcome::Revalidated && !response.head.headers().contains_key(ETAG);
+    let index = IndexSource {
+        request: client_request,
+        credentials: mirror_request.credentials.as_ref(),
+        page: &page,
+    };
     let table = match source {
         _ if status != StatusCode::OK => None,
-        IndexCopy::Fetched => Some(Arc::new(read_table(search.format, response).await?)),
+        IndexCopy::Fetched => Some(Arc::new(index.read_table(response).await?)),
         IndexCopy::Stored | IndexCopy::Revalidated => {
-            let index = IndexSource {
-                request: client_request,
-                credentials: mirror_request.credentials.as_ref(),
-                page: &page,
-            };
-            Some(mirrors.index_table(index, search.format, response).await?)
+            Some(mirrors.index_table(index, response).await?)
         }
     };
     let is_found = table.is_some_and(|table| search.run(&table, entry));

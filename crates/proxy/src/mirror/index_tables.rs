@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 use http::header::{DATE, ETAG, LAST_MODIFIED};
-use straightway_mirrors::{IndexFormat, IndexTable};
+use straightway_mirrors::ReleaseTable;
 
 use super::reader::{ReadFailure, read_body};
 use super::service::MirrorService;
-use super::tables::MAX_INDEX_TABLE_BYTES;
+use super::tables::with_weight;
 use crate::cache::response::ProxyResponse;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -24,6 +24,18 @@ pub(super) struct IndexSource<'a> {
 }
 
 impl<'a> IndexSource<'a> {
+    /// Reads a table that no other request shares.
+    pub(super) async fn read_table(
+        self,
+        response: ProxyResponse,
+    ) -> Result<ReleaseTable, ReadFailure> {
+        let reader = self.request.family().and_then(|family| family.index_reader(&self.page.path));
+        let mut reader = reader.ok_or(ReadFailure::Unavailable)?;
+        read_body(response, usize::MAX, |chunk| reader.feed(chunk)).await?;
+        tracing::debug!("an index was read into a table");
+        reader.finish().ok_or(ReadFailure::TooLong)
+    }
+
     /// Covers all that decides the text of the index, links included.
     fn key(self) -> impl Hash + Send + use<'a> {
         let route = &*self.request.route;
@@ -38,24 +50,22 @@ impl MirrorService {
     pub(super) async fn index_table(
         &self,
         source: IndexSource<'_>,
-        format: IndexFormat,
+
         response: ProxyResponse,
-    ) -> Result<Arc<IndexTable>, ReadFailure> {
+    ) -> Result<Arc<ReleaseTable>, ReadFailure> {
         self.drop_replaced_table(source, &response);
         let [etag, modified, date] =
             [ETAG, LAST_MODIFIED, DATE].map(|name| response.head.headers().get(name).cloned());
         let Some(validator) = etag.or(date) else {
-            return read_table(format, response).await.map(Arc::new);
+            return source.read_table(response).await.map(Arc::new);
         };
         let mut failure = ReadFailure::Unavailable;
         let make = async {
-            let table = read_table(format, response).await.map_err(|error| failure = error).ok()?;
-            // The cache holds one table of any size, because the longest index is the worst one to read again for each file.
-            let bytes = table.memory_bytes().min(MAX_INDEX_TABLE_BYTES / 4 * 3);
-            Some((table, bytes))
+            let table = source.read_table(response).await.map_err(|error| failure = error).ok()?;
+            Some(with_weight(table))
         };
-        let version = (format.name, validator, modified);
-        let table = Box::pin(self.tables.indexes.find_or_make(source.key(), version, make)).await;
+        let version = (validator, modified);
+        let table = Box::pin(self.tables.releases.find_or_make(source.key(), version, make)).await;
         table.ok_or(failure)
     }
 
@@ -67,18 +77,7 @@ impl MirrorService {
         if matches!(response.result.served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Bypass)
             && !is_relayed
         {
-            self.tables.indexes.remove(source.key());
+            self.tables.releases.remove(source.key());
         }
     }
-}
-
-/// Reads a table that no other request shares.
-pub(super) async fn read_table(
-    format: IndexFormat,
-    response: ProxyResponse,
-) -> Result<IndexTable, ReadFailure> {
-    let mut reader = format.reader();
-    read_body(response, usize::MAX, |chunk| reader.feed(chunk)).await?;
-    tracing::debug!(format = format.name, "an index was read into a table");
-    reader.finish().ok_or(ReadFailure::TooLong)
 }

@@ -11,8 +11,8 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, HeaderValue, Response};
-use straightway_mirrors::Sha256;
 use straightway_mirrors::record::{PageEdits, PageWriter};
+use straightway_mirrors::{Family, IndexReader, ReleaseTable, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -206,6 +206,12 @@ impl PageSource {
 
     pub(super) fn headers(&self) -> &HeaderMap {
         self.response.head.headers()
+    }
+
+    /// Reads the page at `path` of a mirror of `family` into its table.
+    pub(super) async fn into_table(self, family: Family, path: &str) -> Option<ReleaseTable> {
+        let (reader, _) = self.read(family.index_reader(path)?, IndexReader::feed).await?;
+        spawn_blocking(|| reader.finish()).await.ok_or_log("a page cannot be parsed")?
     }
 
     /// Passes the text to `on_chunk` on another thread, because a long page would delay this thread's clients.

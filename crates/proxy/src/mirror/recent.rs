@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use straightway_cache::CacheRevision;
-use straightway_mirrors::record::PageListing;
+
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -46,8 +46,6 @@ pub(super) struct ResultCaches {
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
     pub(super) unmodified_pages: BoundedTable<bool, 8192>,
-    /// What the service's pages list, for the packages that have records.
-    pub(super) listings: TableCache<PageListing, { 16 << 20 }>,
     /// For each page, the last contradiction with the records that the service was asked about.
     pub(super) settled_doubts: TableCache<(), { 4 << 20 }>,
     /// The versions and files that `min_age` allows, so that a hit reads no page.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
-use straightway_mirrors::record::{ArtifactRecord, PageExcerpt, RecordKind};
-use straightway_mirrors::{Preset, Resource, StorageForm};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::{Preset, ReleaseRow, Resource, StorageForm};
 
 use super::made_pages::PageSource;
 use super::reader::{MirrorReader, NodePath};
@@ -131,7 +131,7 @@ impl RefusedPackage<'_> {
         let node_url = client.node_url();
         let mut linked = BTreeSet::new();
         for page in pages {
-            for link in self.links_on(page, records.kind).await.unwrap_or_default() {
+            for link in self.links_on(page).await.unwrap_or_default() {
                 let path = link.strip_prefix(&node_url).unwrap_or(&link);
                 linked.extend(path.strip_prefix(client.route_path()).and_then(key_of));
                 tokio::task::consume_budget().await;
@@ -152,16 +152,16 @@ impl RefusedPackage<'_> {
         keys
     }
 
-    async fn links_on(&self, page: &NodePath, kind: RecordKind) -> Option<Vec<String>> {
+    async fn links_on(&self, page: &NodePath) -> Option<Vec<String>> {
         let source = PageSource::stored(self.reader.get_stored(page, MirrorStep::Whole).await?)?;
-        let on_chunk = |(excerpt, links): &mut (PageExcerpt, Vec<String>), chunk: &[u8]| {
-            excerpt.push(chunk, |entry| {
-                links.push(without_suffix(&entry.link).to_owned());
-                false
-            });
-        };
-        let ((_, links), _) = source.read((PageExcerpt::new(kind), Vec::new()), on_chunk).await?;
-        Some(links)
+        let table = source.into_table(self.preset.family(), &page.located.place.path).await?;
+        Some(
+            table
+                .entries()
+                .filter_map(ReleaseRow::link)
+                .map(|link| without_suffix(&link).to_owned())
+                .collect(),
+        )
     }
 }
 

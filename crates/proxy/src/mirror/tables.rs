@@ -10,15 +10,15 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use straightway_mirrors::record::{ArtifactRecord, ReleaseList, file_table};
-use straightway_mirrors::{FileTable, IndexTable};
+use straightway_mirrors::record::{ArtifactRecord, file_table};
+use straightway_mirrors::{FileTable, ReleaseTable};
 
 use crate::bounded_table::BoundedTable;
 
 /// The memory limit for the tables of lists, and separately of records. 200,000 files take about 40 MB.
 pub(super) const MAX_TABLE_BYTES: usize = 128 << 20;
 /// The memory limit for the tables of package indexes. Those of a project with 400 packages take about 10 MB.
-pub(super) const MAX_INDEX_TABLE_BYTES: usize = 32 << 20;
+const MAX_INDEX_TABLE_BYTES: usize = 64 << 20;
 /// The estimated memory of a cache entry without rows.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// Maximum number of files to check when deciding whether a client may see an imported artifact. One readable file is enough.
@@ -28,9 +28,16 @@ const MAX_ACCESS_CHECK_FILES: usize = 256;
 pub(super) struct Tables {
     pub(super) lists: TableCache<ListTable, MAX_TABLE_BYTES>,
     pub(super) records: TableCache<RecordTable, MAX_TABLE_BYTES>,
-    pub(super) indexes: TableCache<IndexTable, MAX_INDEX_TABLE_BYTES>,
-    pub(super) releases: TableCache<ReleaseList, MAX_INDEX_TABLE_BYTES>,
+
+    pub(super) releases: TableCache<ReleaseTable, MAX_INDEX_TABLE_BYTES>,
     pub(super) commits: TableCache<NamedCommit, { 4 << 20 }>,
+}
+
+/// Pairs a table with the memory that its cache counts for it. That cache holds one table of any size, because the longest index is the
+/// worst one to read again for each file.
+pub(super) fn with_weight(table: ReleaseTable) -> (ReleaseTable, usize) {
+    let bytes = table.memory_bytes().min(MAX_INDEX_TABLE_BYTES / 4 * 3);
+    (table, bytes)
 }
 
 /// The commit that a document names for a revision, and whether that document is a description rather than a list of branches.

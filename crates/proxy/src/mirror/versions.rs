@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use super::fields::is_outage;
 use super::hot::ResponseDependencies;
-use super::index_tables::{IndexSource, read_table};
+use super::index_tables::IndexSource;
 use super::keys;
 use super::reader::{ReadFailure, internal_request};
 use super::served::{IndexSearchResult, ServedIndex, index_notification, route_and_credentials};
@@ -162,7 +162,7 @@ impl MirrorService {
             return Ok(Some(listed_entry));
         };
         let file_path = &*spelling::path(file_path);
-        let search = || request.preset()?.search_in(&page.path, &located.place.path, file_path);
+        let search = || request.family()?.search_in(&page.path, &located.place.path, file_path);
         let credentials = mirror_request.credentials.as_ref();
         let source = IndexSource { request, credentials, page };
         let mut rule = LifetimeRule::Fresh;
@@ -253,8 +253,10 @@ impl MirrorService {
                 .await
             {
                 Ok(response) if response.head.status() == StatusCode::OK => {
-                    let search = preset.search_in(&page.path, &located.place.path, file_path)?;
-                    let table = read_table(search.format, response)
+                    let search =
+                        preset.family().search_in(&page.path, &located.place.path, file_path)?;
+                    let table = index_of(client_request, page)
+                        .read_table(response)
                         .await
                         .ok_or_log("an index cannot be read")?;
                     Some(search.run(&table, &mut IndexEntry::default()))
@@ -375,7 +377,8 @@ impl MirrorService {
         if let Some((cached_finding, _)) = self.index_versions.findings.get((index.id, file_path)) {
             return Ok(cached_finding);
         }
-        let Some(search) = preset.search_in(&index.page.path, &located.place.path, file_path)
+        let Some(search) =
+            preset.family().search_in(&index.page.path, &located.place.path, file_path)
         else {
             return Ok(IndexSearchResult::Unsearchable);
         };
@@ -422,7 +425,7 @@ impl MirrorService {
         index: ProxyResponse,
         search: Search,
     ) -> Result<Option<IndexEntry>, ReadFailure> {
-        let table = self.index_table(source, search.format, index).await?;
+        let table = self.index_table(source, index).await?;
         let mut entry = IndexEntry::default();
         Ok(search.run(&table, &mut entry).then_some(entry))
     }

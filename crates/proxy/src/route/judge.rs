@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use straightway_mirrors::Preset;
-use straightway_mirrors::record::ReleaseDate;
+use straightway_mirrors::ReleaseDate;
 
 use super::name_pattern::Candidate;
 use super::name_rules::{AgeLimit, NameRules, sanitize_name};
@@ -15,7 +15,7 @@ pub(crate) struct Release<'a> {
     pub(crate) version: Option<&'a str>,
     /// `None` if the age does not count, as for a kept, imported or own version.
     pub(crate) date: Option<ReleaseDate>,
-    /// See [`ReleaseList::binaries_of`](straightway_mirrors::record::ReleaseList::binaries_of).
+    /// See [`ReleaseTable::binaries_of`](straightway_mirrors::ReleaseTable::binaries_of).
     pub(crate) binaries: &'a [String],
 }
 
@@ -187,7 +187,7 @@ mod tests {
     use std::time::Duration;
 
     use proptest::prelude::*;
-    use straightway_mirrors::record::ReleaseDate::{At, Before, Unknown};
+    use straightway_mirrors::ReleaseDate::{At, Before, Unknown};
     use straightway_mirrors::{Origin, find_preset};
 
     use super::*;

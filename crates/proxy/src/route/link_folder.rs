@@ -61,7 +61,7 @@ impl LinkFolder {
             let resource = preset.classify(&path, "")?;
             if resource.is_guessed
                 || resource.is_located_by_index
-                || self.needs_link && preset.lookups(&path, "").is_empty()
+                || self.needs_link && preset.family().index_paths(&path).is_empty()
             {
                 return None;
             }

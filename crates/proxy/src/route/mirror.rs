@@ -409,7 +409,7 @@ impl Route {
         let needs_link =
             self.relative_to_origin(&url).is_none() && (!is_listed_host || self.is_origin(&url));
         if resource.is_located_by_index
-            || needs_link && mirror.preset.lookups(&place.path, "").is_empty()
+            || needs_link && mirror.preset.family().index_paths(&place.path).is_empty()
         {
             return None;
         }

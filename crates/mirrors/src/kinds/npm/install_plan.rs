@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 
+use nodejs_semver::{Range, Version};
+
 use super::audit::Audit;
-use super::preset::{ACCEPT_FULL, Npm, is_package, parse_tarball_path, tarball_name};
-use super::table::{ChosenVersion, PACKAGE_DOCUMENT, choose_version};
-use crate::index_table::{IndexFormat, IndexTable};
+use super::paths::{is_package, parse_tarball_path, tarball_name};
+use super::preset::{ACCEPT_FULL, Npm};
 use crate::install_item::{InstallItem, Part};
 use crate::path::percent_decode;
 use crate::preset::InstallRules;
+use crate::releases::{ReleaseRow, ReleaseTable};
 
 /// How many guesses the client must have asked for before any is fetched.
 const MIN_CONFIRMED: usize = 8;
@@ -40,6 +42,15 @@ const PLATFORM_WORDS: [&str; 15] = [
     "win32",
     "windows",
 ];
+
+/// The version of a package that a client would install.
+#[derive(Debug)]
+pub struct ChosenVersion<'a> {
+    number: &'a str,
+    /// Ranges by package name.
+    dependencies: BTreeMap<String, String>,
+    optional_dependencies: BTreeMap<String, String>,
+}
 
 /// An item that the node should get now.
 #[derive(Debug, Hash)]
@@ -106,6 +117,28 @@ impl InstallRules for Npm {
     }
 }
 
+/// Chooses for a range or a tag as npm does: `latest` if that fits, or else the highest version that does.
+fn choose_version<'a>(table: &'a ReleaseTable, wanted: &str) -> Option<ChosenVersion<'a>> {
+    let in_range = || {
+        let range = Range::parse(wanted).ok()?;
+        let fit =
+            |number: &str| Version::parse(number).ok().filter(|version| range.satisfies(version));
+        table.tagged("latest").filter(|latest| fit(latest).is_some()).or_else(|| {
+            let numbers = table.entries().map(ReleaseRow::name);
+            // Most versions of a long document are daily builds, which only a range with a hyphen can mean.
+            let candidates = numbers.filter(|number| wanted.contains('-') || !number.contains('-'));
+            Some(candidates.filter_map(|number| Some((fit(number)?, number))).max()?.1)
+        })
+    };
+    let row =
+        table.entry(table.tagged(wanted).unwrap_or(wanted)).or_else(|| table.entry(in_range()?))?;
+    Some(ChosenVersion {
+        number: row.name(),
+        dependencies: row.dependencies(),
+        optional_dependencies: row.optional_dependencies(),
+    })
+}
+
 fn document_item(package: &str, accept: &'static str) -> Option<InstallItem> {
     new_item(package, Part::Document { accept })
 }
@@ -133,13 +166,13 @@ impl Guess {
         Self { item, listed_in: None, wanted: None, is_certain: true, is_stored: false }
     }
 
-    /// The format of the table that [`Self::choose`] needs. `None` if nothing follows from this guess.
-    pub fn format(&self) -> Option<IndexFormat> {
-        self.wanted.as_ref().map(|_| PACKAGE_DOCUMENT)
+    /// Whether anything follows from this guess, so that [`Self::choose`] needs the table of its document.
+    pub fn has_dependencies(&self) -> bool {
+        self.wanted.is_some()
     }
 
     /// Finds the wanted version in the table of the guessed document. Takes time in proportion to its versions.
-    pub fn choose<'a>(&self, table: &'a IndexTable) -> Option<ChosenVersion<'a>> {
+    pub fn choose<'a>(&self, table: &'a ReleaseTable) -> Option<ChosenVersion<'a>> {
         choose_version(table, self.wanted.as_ref()?)
     }
 }

@@ -1,12 +1,11 @@
 //! npm registries.
 use http::Response;
 
-use super::table::{search_package, version_entry};
+use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
+use super::table::{document_reader, search_tarball};
 use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
-use crate::digest::is_hex;
 use crate::document::Rewrite;
-use crate::lookup::{IndexLookup, Search, search_document};
 use crate::path::{file_name, percent_decode};
 use crate::preset::{
     Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
@@ -14,6 +13,7 @@ use crate::preset::{
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
+use crate::releases::{IndexPath, IndexReader, Search};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -27,6 +27,32 @@ const ACCEPT_ABBREVIATED: &str =
 pub(crate) struct Npm;
 
 impl PackageKind for Npm {
+    fn index_paths(&self, path: &str) -> Vec<IndexPath> {
+        let Some((name, version)) = parse_tarball_path(&percent_decode(path)) else {
+            return Vec::new();
+        };
+        let package = name.replace('/', "%2f");
+        vec![
+            IndexPath {
+                path: format!("{package}/{version}"),
+                resource: document_resource(ACCEPT_FULL),
+            },
+            // Fall back to the whole package's metadata, because some registries have no per-version document.
+            IndexPath { path: package, resource: document_resource(ACCEPT_ABBREVIATED) },
+        ]
+    }
+
+    fn index_reader(&self, path: &str) -> Option<IndexReader> {
+        let subject = self.subject(&UpstreamLocation::from_path(path, None));
+        Some(document_reader(subject.map(|subject| subject.repository).unwrap_or_default()))
+    }
+
+    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
+        let (name, version) = parse_tarball_path(&percent_decode(path))?;
+        let is_version_document = percent_decode(index_path) == format!("{name}/{version}");
+        Some(search_tarball(tarball_name(&name, &version), is_version_document))
+    }
+
     fn stored_kind(&self) -> Option<RecordKind> {
         Some(RecordKind::Npm)
     }
@@ -193,26 +219,6 @@ impl Preset for Npm {
         }
     }
 
-    fn lookups(&self, path: &str, _node_path: &str) -> Vec<IndexLookup> {
-        let Some((name, version)) = parse_tarball_path(&percent_decode(path)) else {
-            return Vec::new();
-        };
-        let package = name.replace('/', "%2f");
-        vec![
-            IndexLookup {
-                path: format!("{package}/{version}"),
-                resource: document_resource(ACCEPT_FULL),
-                search: search_document(|document, _| version_entry(document)),
-            },
-            // Fall back to the whole package's metadata, because some registries have no per-version document.
-            IndexLookup {
-                path: package,
-                resource: document_resource(ACCEPT_ABBREVIATED),
-                search: search_package(tarball_name(&name, &version)),
-            },
-        ]
-    }
-
     fn identity(&self, path: &str) -> Option<String> {
         let (scope, name) = path.split_once("%2F")?;
         (scope.starts_with('@') && !scope.contains('/')).then(|| format!("{scope}/{name}"))
@@ -229,11 +235,6 @@ impl Preset for Npm {
         }
     }
 
-    fn search_in(&self, _index_path: &str, path: &str, _node_path: &str) -> Option<Search> {
-        parse_tarball_path(path)
-            .map(|(name, version)| search_package(tarball_name(&name, &version)))
-    }
-
     fn changed_by(&self, path: &str) -> Vec<String> {
         let path = percent_decode(path);
         // Under `-/`, only `-/package/` can change a package. The other endpoints handle logins and read-only queries such as `npm audit`.
@@ -244,52 +245,6 @@ impl Preset for Npm {
     }
 }
 
-/// Returns the package name (`NAME` or `@SCOPE/NAME`) at the start of a percent-decoded path.
-fn package_of(path: &str) -> &str {
-    let mut slashes = path.match_indices('/');
-    slashes.nth(usize::from(path.starts_with('@'))).map_or(path, |(end, _)| &path[..end])
-}
-
-/// Whether this is `NAME` or `@SCOPE/NAME`.
-pub(crate) fn is_package(name: &str) -> bool {
-    let is_valid_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
-    match name.strip_prefix('@') {
-        Some(scoped) => scoped.split_once('/').is_some_and(|(scope, name)| {
-            is_valid_part(scope) && is_valid_part(name) && !matches!(name, "." | "..")
-        }),
-        None => is_valid_part(name) && name != "-" && !name.starts_with(['_', '.']),
-    }
-}
-
-/// The usual file name of a version's tarball.
-pub(crate) fn tarball_name(package: &str, version: &str) -> String {
-    format!("{}-{version}.tgz", file_name(package))
-}
-
 fn document_resource(accept: &'static str) -> Resource {
     Resource { accept, ..Resource::index(Some(Rewrite::Urls("tarball"))) }
-}
-
-/// Whether `path` is a GitHub Packages tarball path, `download/@SCOPE/NAME/VERSION/HASH`.
-fn is_named_by_hash(path: &str) -> bool {
-    matches!(path.split('/').collect::<Vec<_>>()[..],
-        ["download", scope, _, _, hash] if scope.starts_with('@') && (is_hex(hash, 40) || is_hex(hash, 64)))
-}
-
-/// Parses a tarball path, `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`, into the package name and version.
-pub(crate) fn parse_tarball_path(path: &str) -> Option<(String, String)> {
-    let (package_path, file) = path.rsplit_once("/-/")?;
-    let mut segments = package_path.rsplit('/');
-    let unscoped_name = segments.next()?;
-    let version =
-        file_name(file).strip_suffix(".tgz")?.strip_prefix(unscoped_name)?.strip_prefix('-')?;
-    let name = match segments.next() {
-        Some(scope) if scope.starts_with('@') => format!("{scope}/{unscoped_name}"),
-        _ => unscoped_name.to_owned(),
-    };
-    // Allow only safe characters, because the name and version are used to build request paths.
-    let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"@/-_.+~!*'()".contains(&byte);
-    (version.starts_with(|first: char| first.is_ascii_digit())
-        && name.bytes().chain(version.bytes()).all(is_safe_byte))
-    .then(|| (name, version.to_owned()))
 }

@@ -15,10 +15,10 @@ use crate::kinds::find_preset;
 use crate::path::{file_name, percent_decode};
 use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
-use crate::record::listing::{WITHDRAWN, is_marked_withdrawn};
 use crate::record::names::{encoded_path, is_package_tag, is_word};
 use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::record::{PageEdits, PageEntry};
+use crate::releases::{WITHDRAWN, text_of};
 
 /// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
 /// dominate the size of the stored records, and the tarball contains them anyway.
@@ -326,7 +326,7 @@ impl PackagePage for PackageDocument {
             return None;
         }
         // The tags of refused versions must not move to a withdrawn one.
-        if !edits.refusals.is_empty() && is_marked_withdrawn(&entry) {
+        if !edits.refusals.is_empty() && text_of(entry.text).contains(WITHDRAWN) {
             self.withdrawn.insert(entry.name.clone());
         }
         let comma = if self.passed.is_empty() { "" } else { "," };

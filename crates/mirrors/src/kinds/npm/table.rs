@@ -1,160 +1,219 @@
-//! The table of an npm package's document: the tarball and the dependencies of each version.
+//! The table of an npm package's document: the tarball and the dependencies of each version, with the package's tags and dates.
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
-use nodejs_semver::{Range, Version};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
+use super::paths::parse_tarball_path;
 use crate::digest::{Algorithm, Digest};
-use crate::document::parse_bounded;
 use crate::document::split::{JsonPiece, JsonSplitter};
-use crate::index_table::{IndexFormat, IndexTable, RowScanner, text_of};
-use crate::lookup::{IndexEntry, Search};
-use crate::path::file_name;
+use crate::path::{file_name, percent_decode};
+use crate::releases::{
+    IndexEntry, IndexReader, NewRow, ReleaseTable, RowFacts, Search, WITHDRAWN, parse_time,
+};
 
-/// A version's key is the file name of its tarball. Its fields are its number, its link before and after that name, its hash, and its
-/// required and optional dependencies as JSON. A tag's key is `/TAG`, and it has only the number.
-pub(crate) const PACKAGE_DOCUMENT: IndexFormat =
-    IndexFormat { name: "package", scanner: scan_document };
-
-/// The version of a package that a client would install.
-#[derive(Debug)]
-pub struct ChosenVersion<'a> {
-    pub(crate) number: &'a str,
-    /// Ranges by package name.
-    pub(crate) dependencies: BTreeMap<String, String>,
-    pub(crate) optional_dependencies: BTreeMap<String, String>,
+/// What a document has said so far, apart from what is in its table already.
+#[derive(Default)]
+struct DocumentScanner {
+    package: String,
+    name: String,
+    version: Option<String>,
+    modified_ms: Option<u64>,
+    /// The document of one version or tag has `dist` at its top.
+    only_dist: [String; 3],
+    /// Whether it has `versions`, `time` or `dist`.
+    has_package_field: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct Manifest<'a> {
     #[serde(borrow)]
-    dist: Dist<'a>,
+    dist: Option<&'a RawValue>,
+    optional_dependencies: Option<&'a RawValue>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Dist<'a> {
     #[serde(borrow)]
-    tarball: Option<Text<'a>>,
-    integrity: Option<Text<'a>>,
-    shasum: Option<Text<'a>>,
+    tarball: Option<&'a RawValue>,
+    integrity: Option<&'a RawValue>,
+    shasum: Option<&'a RawValue>,
 }
 
 /// serde borrows a `Cow` only if it is a field's own type.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl Dist<'_> {
-    /// The strongest hash, as the document has it.
-    fn hash(&self) -> &str {
-        /// `sha512-` and 64 bytes in Base64.
-        const SHA512_LEN: usize = 7 + 88;
-        let mut hashes = self.integrity.iter().flat_map(|hashes| hashes.0.split_ascii_whitespace());
-        let sha512 = hashes.find(|hash| hash.starts_with("sha512-") && hash.len() == SHA512_LEN);
-        sha512.or(self.shasum.as_ref().map(|hash| &*hash.0)).unwrap_or_default()
+/// Begins to read a document of `package`. A row's key is the file name of its tarball, and its name is its version.
+pub(super) fn document_reader(package: String) -> IndexReader {
+    let mut splitter = JsonSplitter::default();
+    let mut scanner = DocumentScanner { package, ..DocumentScanner::default() };
+    let reader = IndexReader::new(Box::new(move |chunk, table| match chunk {
+        Some(chunk) => splitter.push(chunk, |piece| scanner.add(piece, table)),
+        None => take(&mut scanner).finish(take(&mut splitter).finish(), table),
+    }));
+    reader.with_digests(parse_hash)
+}
+
+/// Creates a search for the file named `tarball`. In the document of its own version, it may have any name.
+pub(super) fn search_tarball(tarball: String, is_version_document: bool) -> Search {
+    Search::new(move |table, _| {
+        let only_row =
+            table.rows().take(usize::from(is_version_document)).find(|row| row.name().is_empty());
+        let row = table.rows_with_key(&tarball).next().or(only_row)?;
+        Some(IndexEntry::new(row.link(), row.digest()))
+    })
+}
+
+impl DocumentScanner {
+    fn add(&mut self, piece: JsonPiece<'_>, table: &mut ReleaseTable) {
+        match piece {
+            JsonPiece::Scalar { name: "name", value } => {
+                self.name = text(value).unwrap_or_default().into()
+            }
+            JsonPiece::Scalar { name: "version", value } => {
+                self.version = text(value).map(String::from)
+            }
+            JsonPiece::Scalar { name: "modified", value } => {
+                self.modified_ms = text(value).as_deref().and_then(parse_time);
+            }
+            JsonPiece::Open { name: name @ ("versions" | "time" | "dist"), is_array: false } => {
+                self.has_package_field = true;
+                table.is_package_page |= name == "versions";
+            }
+            JsonPiece::Item { parent: "versions", name, value } => {
+                self.add_version(name.unwrap_or_default(), value, table);
+            }
+            JsonPiece::Item { parent, name: Some(name), value } => {
+                self.add_member(parent, name, value, table)
+            }
+            JsonPiece::Close { name: "dist" } => {
+                let [link, integrity, shasum] = &self.only_dist;
+                let digest = strongest_hash(integrity, shasum);
+                table.add_row(&NewRow {
+                    key: &tarball_in(link),
+                    link,
+                    digest,
+                    ..NewRow::default()
+                });
+            }
+            _ => {}
+        }
+    }
+
+    fn add_member(&mut self, parent: &str, name: &str, value: &[u8], table: &mut ReleaseTable) {
+        match (parent, name, text(value)) {
+            ("dist-tags", tag, Some(version)) => table.add_tag(tag, &version),
+            ("time", version, time) => {
+                table.is_package_page |= version == "unpublished" && value.starts_with(b"{");
+                table.add_date(version, &time.unwrap_or_default());
+            }
+            ("dist", "tarball", Some(link)) => self.only_dist[0] = link.into(),
+            ("dist", "integrity", Some(hashes)) => self.only_dist[1] = hashes.into(),
+            ("dist", "shasum", Some(hash)) => self.only_dist[2] = hash.into(),
+            ("policyRestrictions", "message", Some(lines)) => {
+                table.restriction_message = lines.into()
+            }
+            ("policyRestrictions", "versions", _) => JsonSplitter::default().push(value, |piece| {
+                if let JsonPiece::Scalar { name, .. } | JsonPiece::Open { name, .. } = piece {
+                    table.add_restriction(name);
+                }
+            }),
+            _ => {}
+        }
+    }
+
+    fn add_version(&self, number: &str, manifest: &[u8], table: &mut ReleaseTable) {
+        static WORDS: LazyLock<[Finder<'_>; 4]> = LazyLock::new(|| {
+            [r#""dist""#, r#""dependencies""#, r#""optionalDependencies""#, WITHDRAWN]
+                .map(Finder::new)
+        });
+        let [dist_name, required_name, optional_name, withdrawn] = &*WORDS;
+        // Parsing takes several times as long as searching, and is needed only to tell the manifest's own objects from nested ones.
+        let mut dists = objects_named(dist_name, manifest);
+        let only_dist = match (dists.next(), dists.next(), optional_name.find(manifest)) {
+            (Some(dist), None, None) => {
+                Some(Dist::parse(dist)).filter(|dist| dist.tarball.is_some())
+            }
+            _ => None,
+        };
+        let (dist, optional_dependencies) =
+            only_dist.map_or_else(|| parse_manifest(manifest), |dist| (dist, ""));
+        let [link, integrity, shasum] = [dist.tarball, dist.integrity, dist.shasum]
+            .map(|value| value.and_then(|value| text(value.get().as_bytes())).unwrap_or_default());
+        // Required dependencies lead only to guesses, so the first object of that name will do.
+        let required = objects_named(required_name, manifest).next();
+        let required = required.and_then(|text| Some(&text[..=memchr::memchr(b'}', text)?]));
+        if !table.names_package {
+            let listed = parse_tarball_path(&percent_decode(&link));
+            table.names_package = listed.is_some_and(|(package, _)| package == self.package);
+        }
+        table.add_row(&NewRow {
+            key: &tarball_in(&link),
+            name: number,
+            link: &link,
+            digest: strongest_hash(&integrity, &shasum),
+            dependencies: required.unwrap_or_default(),
+            optional_dependencies: optional_dependencies.as_bytes(),
+            facts: RowFacts {
+                is_withdrawn: withdrawn.find(manifest).is_some(),
+                ..RowFacts::default()
+            },
+            ..NewRow::default()
+        });
+    }
+
+    /// A document that is not whole keeps its rows, but proves nothing.
+    fn finish(self, is_whole: bool, table: &mut ReleaseTable) {
+        table.is_package_page &= is_whole;
+        table.names_package |=
+            self.has_package_field && self.name.eq_ignore_ascii_case(&self.package);
+        table.names_package &= is_whole;
+        if is_whole && table.entries().next().is_none() {
+            table.only_version = self.version;
+        }
+        if is_whole && table.only_version.is_none() {
+            table.set_modified(self.modified_ms, "modified");
+        } else {
+            table.forget_package();
+        }
     }
 }
 
-/// Reads the link and the digest from the document of a single version.
-pub(super) fn version_entry(document: &[u8]) -> Option<IndexEntry> {
-    let Manifest { dist } = serde_json::from_slice(document).ok()?;
-    let digest = parse_hash(dist.hash());
-    Some(IndexEntry::new(dist.tarball.map(|link| link.0.into_owned()), digest))
+impl<'a> Dist<'a> {
+    /// Reads the object at the beginning of `json`.
+    fn parse(json: &'a [u8]) -> Self {
+        Self::deserialize(&mut serde_json::Deserializer::from_slice(json)).unwrap_or_default()
+    }
 }
 
-/// Creates a search for the file named `tarball` in its package's document.
-pub(super) fn search_package(tarball: String) -> Search {
-    Search::new(PACKAGE_DOCUMENT, move |table| {
-        let [_, folder, query, hash] = table.text_row(&tarball)?;
-        Some(IndexEntry::new(Some(format!("{folder}{tarball}{query}")), parse_hash(hash)))
-    })
+/// Returns a version's own `dist`, and its optional dependencies as JSON.
+fn parse_manifest(manifest: &[u8]) -> (Dist<'_>, &str) {
+    let Manifest { dist, optional_dependencies } =
+        serde_json::from_slice(manifest).unwrap_or_default();
+    let [dist, optional] =
+        [dist, optional_dependencies].map(|value| value.map_or("", RawValue::get));
+    (Dist::parse(dist.as_bytes()), optional)
 }
 
-/// Chooses for a range or a tag as npm does: `latest` if that fits, or else the highest version that does.
-pub(crate) fn choose_version<'a>(table: &'a IndexTable, wanted: &str) -> Option<ChosenVersion<'a>> {
-    let tagged = |tag: &str| table.text_row(&format!("/{tag}")).map(|[number]| number);
-    let row_of = |number: &str| {
-        table
-            .all_rows::<6>()
-            .find(|[listed, folder, ..]| *listed == number.as_bytes() && !folder.is_empty())
-    };
-    let in_range = || {
-        let range = Range::parse(wanted).ok()?;
-        let fit =
-            |number: &str| Version::parse(number).ok().filter(|version| range.satisfies(version));
-        tagged("latest").filter(|latest| fit(latest).is_some()).or_else(|| {
-            let numbers = table.all_rows().map(|[number]| text_of(number));
-            // Most versions of a long document are daily builds, which only a range with a hyphen can mean.
-            let candidates = numbers.filter(|number| wanted.contains('-') || !number.contains('-'));
-            Some(candidates.filter_map(|number| Some((fit(number)?, number))).max()?.1)
-        })
-    };
-    let [number, _, _, _, required, optional] =
-        row_of(tagged(wanted).unwrap_or(wanted)).or_else(|| row_of(in_range()?))?;
-    let [dependencies, optional_dependencies] =
-        [required, optional].map(|ranges| serde_json::from_slice(ranges).unwrap_or_default());
-    Some(ChosenVersion { number: text_of(number), dependencies, optional_dependencies })
+fn text(json: &[u8]) -> Option<Cow<'_, str>> {
+    serde_json::from_slice(json).ok().map(|Text(text)| text)
 }
 
-fn scan_document() -> RowScanner {
-    let mut splitter = JsonSplitter::default();
-    // The document of one version or tag has `dist` at its top.
-    let mut only_version = serde_json::Value::Null;
-    Box::new(move |chunk, table| {
-        splitter.push(chunk.unwrap_or_default(), |piece| match piece {
-            JsonPiece::Item { parent: "dist-tags", name: Some(tag), value } => {
-                if let Ok(Text(number)) = serde_json::from_slice(value) {
-                    table.push(
-                        &format!("/{tag}"),
-                        [&*number, "", "", "", "", ""].map(str::as_bytes),
-                    );
-                }
-            }
-            JsonPiece::Item {
-                parent: "dist",
-                name: Some(name @ ("tarball" | "integrity" | "shasum")),
-                value,
-            } => {
-                only_version["dist"][name] = parse_bounded(value).unwrap_or_default();
-            }
-            JsonPiece::Close { name: "dist" } => {
-                add_version("", only_version.take().to_string().as_bytes(), table);
-            }
-            JsonPiece::Item { name, value: value @ [b'{', ..], .. } => {
-                add_version(name.unwrap_or_default(), value, table);
-            }
-            _ => {}
-        });
-    })
+/// The decoded name of the file at `link`.
+fn tarball_in(link: &str) -> Cow<'_, str> {
+    percent_decode(file_name(link.split(['?', '#']).next().unwrap_or_default()))
 }
 
-fn add_version(number: &str, manifest: &[u8], table: &mut IndexTable) {
-    static NAMES: LazyLock<[Finder<'_>; 3]> = LazyLock::new(|| {
-        [r#""dist""#, r#""dependencies""#, r#""optionalDependencies""#].map(Finder::new)
-    });
-    let [mut dists, required, optional] =
-        NAMES.each_ref().map(|name| objects_named(name, manifest));
-    // Parsing takes several times as long as searching, and is needed only to tell the manifest's own `dist` from a nested one.
-    let dist = match (dists.next(), dists.next()) {
-        (Some(dist), None) => Dist::deserialize(&mut serde_json::Deserializer::from_slice(dist)),
-        _ => serde_json::from_slice(manifest).map(|Manifest { dist }| dist),
-    };
-    let Ok(dist) = dist else { return };
-    let Some(Text(link)) = &dist.tarball else { return };
-    let (path, query) =
-        link.split_at(memchr::memchr2(b'?', b'#', link.as_bytes()).unwrap_or(link.len()));
-    let (folder, tarball) = path.split_at(path.len() - file_name(path).len());
-    // Dependencies lead only to guesses, so the first object of that name will do.
-    let [required, optional] = [required, optional].map(|mut objects| {
-        objects
-            .next()
-            .and_then(|text| Some(&text[..=memchr::memchr(b'}', text)?]))
-            .unwrap_or_default()
-    });
-    let [number, folder, query, hash] = [number, folder, query, dist.hash()].map(str::as_bytes);
-    table.push(tarball, [number, folder, query, hash, required, optional]);
+fn strongest_hash<'a>(integrity: &'a str, shasum: &'a str) -> &'a str {
+    /// `sha512-` and 64 bytes in Base64.
+    const SHA512_LEN: usize = 7 + 88;
+    let mut hashes = integrity.split_ascii_whitespace();
+    hashes.find(|hash| hash.starts_with("sha512-") && hash.len() == SHA512_LEN).unwrap_or(shasum)
 }
 
 /// For each object with the quoted `name` at any depth, the rest of `json` from its opening brace.

@@ -1,11 +1,14 @@
 //! Python package indexes (PEP 503 and 691).
 use http::{Response, StatusCode};
 
-use super::table::{METADATA_SUFFIX, search_page};
+use super::link::without_query;
+use super::names::{
+    METADATA_SUFFIX, candidate_projects, is_archive, normalize_name, parse_archive_name,
+};
+use super::table::{page_reader, search_page};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{IndexLookup, Search};
 use crate::path::{file_name, parent, percent_decode, with_trailing_slash};
 use crate::preset::{
     Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
@@ -13,6 +16,7 @@ use crate::preset::{
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
+use crate::releases::{IndexPath, IndexReader, Search};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -23,8 +27,6 @@ const JSON_TYPES: [&str; 2] =
 /// The `Accept` header for requesting a project page as JSON. It allows HTML as a fallback, because some indexes serve only HTML, and
 /// clients that request JSON can read both.
 const ACCEPT_JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
-const ARCHIVE_EXTENSIONS: [&str; 7] =
-    [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The [`IndexRelations`] group name for pip's `--find-links` pages. A group associates index pages with the files that they may list. Every file
 /// is in this group, because these pages may link to any project.
 const ANY_PROJECT: &str = "";
@@ -33,6 +35,24 @@ const ANY_PROJECT: &str = "";
 pub(crate) struct PyPi;
 
 impl PackageKind for PyPi {
+    fn index_paths(&self, path: &str) -> Vec<IndexPath> {
+        let projects = candidate_projects(&percent_decode(file_name(path)));
+        // Try `PROJECT/` after `simple/PROJECT/`, because some indexes serve project pages at their root.
+        let pages = ["simple/", ""]
+            .into_iter()
+            .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
+        pages.map(|path| IndexPath { path, resource: page_resource(ACCEPT_JSON) }).collect()
+    }
+
+    fn index_reader(&self, path: &str) -> Option<IndexReader> {
+        let subject = self.subject(&UpstreamLocation::from_path(without_query(path), None));
+        Some(page_reader(subject.map(|subject| subject.repository).unwrap_or_default()))
+    }
+
+    fn search_in(&self, _index_path: &str, _path: &str, node_path: &str) -> Option<Search> {
+        Some(search_page(node_path))
+    }
+
     fn stored_kind(&self) -> Option<RecordKind> {
         Some(RecordKind::PyPi)
     }
@@ -223,21 +243,6 @@ impl Preset for PyPi {
         accept.is_empty() || accept.contains("*/*") || accept.contains(syntax)
     }
 
-    fn lookups(&self, path: &str, node_path: &str) -> Vec<IndexLookup> {
-        let projects = candidate_projects(&percent_decode(file_name(path)));
-        // Try `PROJECT/` after `simple/PROJECT/`, because some indexes serve project pages at their root.
-        let pages = ["simple/", ""]
-            .into_iter()
-            .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
-        pages
-            .map(|path| IndexLookup {
-                path,
-                resource: page_resource(ACCEPT_JSON),
-                search: search_page(node_path),
-            })
-            .collect()
-    }
-
     fn identity(&self, path: &str) -> Option<String> {
         let (folder, name) = path.strip_suffix('/').unwrap_or(path).rsplit_once('/')?;
         let is_page = matches!(file_name(folder), "simple" | "+simple")
@@ -270,10 +275,6 @@ impl Preset for PyPi {
         belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
         Some(IndexRelations { belongs_to, ..IndexRelations::default() })
     }
-
-    fn search_in(&self, _index_path: &str, _path: &str, node_path: &str) -> Option<Search> {
-        Some(search_page(node_path))
-    }
 }
 
 fn upstream_accept(accept: &str) -> &'static str {
@@ -292,56 +293,4 @@ fn page_resource(accept: &'static str) -> Resource {
 fn split_index_path(origin_path: &str) -> Option<(&str, &str)> {
     let split = origin_path.trim_end_matches('/').rsplit_once('/');
     split.filter(|(_, last)| matches!(*last, "simple" | "+simple"))
-}
-
-fn is_archive(name: &str) -> bool {
-    ARCHIVE_EXTENSIONS.iter().any(|extension| name.ends_with(extension))
-}
-
-/// Returns the normalized project names that `file` may belong to. The name of an old source archive can be ambiguous.
-fn candidate_projects(file: &str) -> Vec<String> {
-    let file = file.trim_end_matches(METADATA_SUFFIX);
-    let mut dashes = file.match_indices('-').map(|(index, _)| index);
-    let is_before_digit =
-        |index: &usize| file[index + 1..].starts_with(|first: char| first.is_ascii_digit());
-    let name_ends = if !is_archive(file) {
-        [None, None]
-    } else if matches!(file.rsplit('.').next(), Some("whl" | "egg")) {
-        [dashes.next(), None]
-    } else {
-        // Old source archives may have dashes in the name, as in `a-2to3-1.0`, or in the version, as in `a-1.0-1`.
-        [dashes.rfind(is_before_digit), dashes.find(is_before_digit)]
-    };
-    name_ends.into_iter().filter_map(|end| normalize_name(&file[..end?])).collect()
-}
-
-/// Parses an archive's file name into the normalized project name and the version.
-pub(crate) fn parse_archive_name(file: &str) -> Option<(String, &str)> {
-    let extension = ARCHIVE_EXTENSIONS.into_iter().find(|suffix| file.ends_with(suffix))?;
-    let stem = &file[..file.len() - extension.len()];
-    let (project, version) = if matches!(extension, ".whl" | ".egg") {
-        let mut parts = stem.split('-');
-        (parts.next()?, parts.next()?)
-    } else {
-        let is_version = |dash_index: &usize| {
-            stem[dash_index + 1..].starts_with(|character: char| character.is_ascii_digit())
-        };
-        let dashes =
-            || stem.match_indices('-').map(|(dash_index, _)| dash_index).filter(is_version);
-        // Prefer the first numeric part that contains a dot. The dot distinguishes a version from part of a name (`a-2to3`) and from a
-        // build number.
-        let has_dot = |dash_index: &usize| {
-            stem[dash_index + 1..].split('-').next().is_some_and(|part| part.contains('.'))
-        };
-        let dash_index = dashes().find(has_dot).or_else(|| dashes().next_back())?;
-        (&stem[..dash_index], &stem[dash_index + 1..])
-    };
-    Some((normalize_name(project)?, version))
-}
-
-pub(crate) fn normalize_name(name: &str) -> Option<String> {
-    let words: Vec<_> = name.split(['-', '_', '.']).filter(|word| !word.is_empty()).collect();
-    let is_alphanumeric =
-        words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    (is_alphanumeric && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
 }

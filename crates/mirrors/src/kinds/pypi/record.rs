@@ -15,10 +15,10 @@ use crate::kinds::find_preset;
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
-use crate::record::listing::WITHDRAWN;
 use crate::record::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
 use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::record::{PageEdits, PageEntry};
+use crate::releases::WITHDRAWN;
 
 const MAIN_INDEX: &str = "simple/";
 

@@ -206,9 +206,8 @@ impl FetchAhead {
         }
         let is_download = is_download(&response);
         let mut text_bytes = 0;
-        if let Some(format) = guess.format() {
-            let table =
-                self.mirrors.index_table(index_of(request, &page), format, response).await?;
+        if guess.has_dependencies() {
+            let table = self.mirrors.index_table(index_of(request, &page), response).await?;
             if let Some(chosen) = guess.choose(&table) {
                 self.install.plan.lock().follow(guess, &chosen);
             }

@@ -24,7 +24,6 @@ use straightway_mirrors::record::{
 };
 use straightway_mirrors::{Resource, Rewrite, StorageForm};
 
-use self::withdrawals::read_listing;
 use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
@@ -37,6 +36,7 @@ use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
+use crate::mirror::tables::with_weight;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::MirrorStep;
@@ -137,7 +137,7 @@ impl MirrorHandler<'_> {
             };
             if !kept_records.iter().all(|record| self.is_listed_for_all(record)) {
                 let page = self.current_page(sources.first()).await?;
-                if !self.is_page_of_package(&records, page).await {
+                if !self.is_page_of_package(page).await {
                     kept_records.retain(|record| self.is_listed_for_all(record));
                 }
             }
@@ -194,7 +194,7 @@ impl MirrorHandler<'_> {
         let sources = versions_of(sources).await?;
         let mut visible_records = records.all();
         if !visible_records.iter().all(|record| self.is_listed_for_all(record))
-            && !self.has_page_of_package(records).boxed().await
+            && !self.has_page_of_package().boxed().await
         {
             visible_records.retain(|record| self.is_listed_for_all(record));
         }
@@ -264,11 +264,11 @@ impl MirrorHandler<'_> {
     }
 
     /// Whether the package's page is stored for this client, at the route's path or a former one.
-    async fn has_page_of_package(&self, records: &RecordReader<'_>) -> bool {
+    async fn has_page_of_package(&self) -> bool {
         let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
         for former_links in [None].into_iter().chain(indices.map(Some)) {
             if let Some(page) = self.last_page(former_links).await
-                && self.is_page_of_package(records, page).await
+                && self.is_page_of_package(page).await
             {
                 return true;
             }
@@ -277,22 +277,18 @@ impl MirrorHandler<'_> {
     }
 
     /// Whether `page` is the package's own. A gateway may answer a client that it refuses with 200, and any type and text.
-    async fn is_page_of_package(&self, records: &RecordReader<'_>, page: PageSource) -> bool {
+    async fn is_page_of_package(&self, page: PageSource) -> bool {
         // A dry run has no bodies, and no client gets its result.
         if matches!(self.source, StepSource::DryRun(_)) {
             return true;
         }
         let listing = match page.version.clone() {
             Some(version) => {
-                let read = async {
-                    let listing = read_listing(records, page).await?;
-                    let bytes = listing.memory_bytes();
-                    Some((listing, bytes))
-                };
-                let listings = &self.mirrors.recent_results.listings;
-                listings.find_or_make(("proof", self.page_key()), version, read.boxed()).await
+                let read = async { self.table_of(page).await.map(with_weight) };
+                let tables = &self.mirrors.tables.releases;
+                tables.find_or_make(("proof", self.page_key()), version, read.boxed()).await
             }
-            None => read_listing(records, page).await.map(Arc::new),
+            None => self.table_of(page).await.map(Arc::new),
         };
         listing.is_some_and(|listing| listing.names_package)
     }

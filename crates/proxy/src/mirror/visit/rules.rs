@@ -12,8 +12,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::Response;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
-use straightway_mirrors::record::{RecordKind, RecordReason, ReleaseList};
-use straightway_mirrors::{Preset, RequestedArtifact, Resource, StorageForm, UpstreamLocation};
+use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::{
+    Preset, ReleaseTable, RequestedArtifact, Resource, StorageForm, UpstreamLocation,
+};
 
 use self::dates::copy_of;
 use super::locate;
@@ -161,9 +163,9 @@ impl<'a> RuledVisit<'a> {
         let refusal = self.refusal_of(Some(list.only_version.as_deref()?)).await?;
         let older = async {
             let list = self.filtered_list().await.ok()?;
-            let path = format!("{}/{}", self.package_path(), list.tags.get(tag)?);
+            let path = format!("{}/{}", self.package_path(), list.tagged(tag)?);
             let version =
-                list.tags.get(tag).filter(|it| it.starts_with(|c: char| c.is_ascii_digit()));
+                list.tagged(tag).filter(|it| it.starts_with(|c: char| c.is_ascii_digit()));
             let request = version.and(self.request_for(&path, ""))?;
             let mut response =
                 self.mirrors.serve(&request, self.preset, StepSource::Cache).await.ok()?;
@@ -182,7 +184,7 @@ impl<'a> RuledVisit<'a> {
             Ok(list) => list,
             Err(failure) => return *failure,
         };
-        let mut response = Response::new(serde_json::json!(list.tags).to_string());
+        let mut response = Response::new(serde_json::Value::from_iter(list.tags()).to_string());
         response
             .headers_mut()
             .insert(CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
@@ -191,7 +193,7 @@ impl<'a> RuledVisit<'a> {
     }
 
     /// Reads an npm package's document as clients get it.
-    async fn filtered_list(&self) -> Result<Arc<ReleaseList>, Box<MirrorResult>> {
+    async fn filtered_list(&self) -> Result<Arc<ReleaseTable>, Box<MirrorResult>> {
         let request = self.request_for(&self.package_path(), "");
         let request = request.ok_or_else(|| Box::new(Err(ProxyError::NotStored)))?;
         let page = self.mirrors.serve(&request, self.preset, StepSource::Cache).await;

@@ -8,14 +8,15 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use http::header::{AGE, CONTENT_LENGTH, DATE, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
-use straightway_mirrors::StorageForm;
-use straightway_mirrors::record::{ListingReader, PageListing, RecordReason, StoredRecord};
+use straightway_mirrors::record::{RecordReason, StoredRecord};
+use straightway_mirrors::{ReleaseTable, StorageForm};
 use tokio::time::timeout;
 
 use crate::logged::LoggedResult as _;
 use crate::mirror::made_pages::{PageSource, SourceVersion};
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
+use crate::mirror::tables::with_weight;
 use crate::mirror::visit::MirrorHandler;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -58,21 +59,23 @@ impl MirrorHandler<'_> {
         let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
         let results = &self.mirrors.recent_results;
         let listing = if self.is_gone(head, reason) {
-            Some(Arc::new(PageListing::gone()))
+            Some(Arc::new(ReleaseTable::gone()))
         } else if is_current_page(head, reason) {
             let read = async {
                 let planned = headers.get(ETAG).cloned().map(SourceVersion::Current);
                 let page = self.current_page(planned.as_ref()).await?;
-                let listing = read_listing(&records, page).await?;
-                let bytes = listing.memory_bytes();
-                Some((listing, bytes))
+                self.table_of(page).await.map(with_weight)
             };
             // `Date` cannot show a change within the same second, and a new page may not be stored yet.
             if reason.is_some() && !headers.contains_key(ETAG) {
-                results.listings.remove(self.page_key());
+                self.mirrors.tables.releases.remove(self.page_key());
                 read.boxed().await.map(|(listing, _)| Arc::new(listing))
             } else {
-                results.listings.find_or_make(self.page_key(), version, read.boxed()).await
+                self.mirrors
+                    .tables
+                    .releases
+                    .find_or_make(self.page_key(), version, read.boxed())
+                    .await
             }
         } else {
             None
@@ -111,6 +114,11 @@ impl MirrorHandler<'_> {
         is_fetched
     }
 
+    /// Reads a page of the requested package.
+    pub(super) async fn table_of(&self, page: PageSource) -> Option<ReleaseTable> {
+        page.into_table(self.client_request.family()?, self.mirror_request.path()).await
+    }
+
     /// Asks the service for the page, and has the ledger follow its answer.
     async fn settle_doubts(&self, records: &RecordReader<'_>) {
         let path = self.node_path();
@@ -136,11 +144,11 @@ impl MirrorHandler<'_> {
         }
         let reason = response.result.reason;
         let listing = if self.is_gone(&response.head, reason) {
-            Some(PageListing::gone())
+            Some(ReleaseTable::gone())
         } else if is_current_page(&response.head, reason)
             && let Some(page) = PageSource::current(response)
         {
-            read_listing(records, page).await
+            self.table_of(page).await
         } else {
             None
         };
@@ -149,7 +157,7 @@ impl MirrorHandler<'_> {
     }
 
     /// Has the ledger follow a page that the service has just sent.
-    async fn follow(&self, records: &RecordReader<'_>, listing: &PageListing) {
+    async fn follow(&self, records: &RecordReader<'_>, listing: &ReleaseTable) {
         let mut changes = self.doubts(records, listing).await.own;
         // A service may also answer 404 to a login that it has revoked.
         if listing.is_gone && self.mirror_request.credentials.is_some() {
@@ -161,7 +169,7 @@ impl MirrorHandler<'_> {
         }
     }
 
-    async fn doubts(&self, records: &RecordReader<'_>, listing: &PageListing) -> Doubts {
+    async fn doubts(&self, records: &RecordReader<'_>, listing: &ReleaseTable) -> Doubts {
         let has_login = self.mirror_request.credentials.is_some();
         let scope = self.client_request.route.key_scope();
         let mut doubts = Doubts::default();
@@ -179,7 +187,7 @@ impl MirrorHandler<'_> {
                         false
                     }
                     _ if was_public || !is_withdrawn => true,
-                    (false, true) => listing.dates(&artifact.version),
+                    (false, true) => listing.has_published(&artifact.version),
                     // Earlier releases noted no readers. A private package may answer 404 here.
                     (false, false) => file.readers.is_unknown() && !listing.is_gone,
                     (true, is_imported) => {
@@ -240,13 +248,4 @@ fn is_from_backup(head: &Response<()>) -> bool {
 fn is_current_page(head: &Response<()>, reason: Option<Reason>) -> bool {
     matches!(head.status(), StatusCode::OK | StatusCode::NOT_MODIFIED)
         && reason != Some(Reason::OriginError)
-}
-
-pub(super) async fn read_listing(
-    records: &RecordReader<'_>,
-    page: PageSource,
-) -> Option<PageListing> {
-    let reader = ListingReader::new(records.kind, &records.name.repository);
-    let (reader, _) = page.read(reader, ListingReader::push).await?;
-    tokio::task::spawn_blocking(|| reader.finish()).await.ok_or_log("a page cannot be parsed")
 }

@@ -6,7 +6,7 @@ use http::header::{
     AGE, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_MODIFIED_SINCE, IF_NONE_MATCH,
 };
 use http::{HeaderValue, Method, StatusCode};
-use straightway_mirrors::record::{ReleaseList, ReleaseReader};
+use straightway_mirrors::ReleaseTable;
 
 use super::RuledVisit;
 use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
@@ -18,6 +18,7 @@ use crate::mirror::made_pages::PageSource;
 use crate::mirror::reader::{NodePath, internal_request};
 use crate::mirror::response::finish;
 use crate::mirror::steps::{MirrorResult, StepSource};
+use crate::mirror::tables::with_weight;
 use crate::mirror::visit::{MirrorHandler, locate};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -25,6 +26,11 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::route::{FileListing, LifetimeRule, MirrorRouting};
 use crate::upstream::OriginError;
+
+/// The client's `Accept` that selects the form with dates, for both npm and Python.
+pub(super) const DATED_FORM: &str = "application/vnd.pypi.simple.v1+json";
+/// The `Accept` that selects the other form.
+pub(super) const UNDATED_FORM: &str = "application/vnd.npm.install-v1+json";
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) enum PageVersion {
@@ -56,7 +62,7 @@ impl RuledVisit<'_> {
     }
 
     /// Returns the list of the page at `path`, however old. Never asks the service.
-    pub(super) async fn stored_list(&self, path: &str, accept: &str) -> Option<Arc<ReleaseList>> {
+    pub(super) async fn stored_list(&self, path: &str, accept: &str) -> Option<Arc<ReleaseTable>> {
         let request = self.request_for(path, accept)?;
         let MirrorRouting::Cached(located) = locate(&request) else { return None };
         let path_and_query = request.original.path_and_query.clone();
@@ -71,9 +77,9 @@ impl RuledVisit<'_> {
         &self,
         path: &str,
         wanted: &[&str],
-    ) -> Result<Arc<ReleaseList>, Box<MirrorResult>> {
+    ) -> Result<Arc<ReleaseTable>, Box<MirrorResult>> {
         let unknown_path = || Box::new(Err(ProxyError::NotStored));
-        let request = self.request_for(path, ReleaseList::DATED_FORM).ok_or_else(unknown_path)?;
+        let request = self.request_for(path, DATED_FORM).ok_or_else(unknown_path)?;
         let mut rule = LifetimeRule::Fresh;
         loop {
             let MirrorRouting::Cached(mut located) = locate(&request) else {
@@ -107,7 +113,7 @@ impl RuledVisit<'_> {
         &self,
         request: &ProxyRequest,
         page: MirrorResult,
-    ) -> Result<Arc<ReleaseList>, Box<MirrorResult>> {
+    ) -> Result<Arc<ReleaseTable>, Box<MirrorResult>> {
         let mut page = page.map_err(|error| Box::new(Err(error)))?;
         if page.head.status() != StatusCode::OK {
             ResponseDependencies::prevent_reuse(&mut page);
@@ -118,11 +124,7 @@ impl RuledVisit<'_> {
         // Forms may share an `ETag`.
         let content_type = source.headers().get(CONTENT_TYPE).cloned();
         let read = async {
-            let (reader, _) =
-                source.read(ReleaseReader::new(self.kind), ReleaseReader::push).await?;
-            let list = tokio::task::spawn_blocking(|| reader.finish()).await.ok()?;
-            let bytes = list.memory_bytes();
-            Some((list, bytes))
+            source.into_table(self.preset.family(), &self.place.path).await.map(with_weight)
         };
         let list = match version {
             Some(version) => {

@@ -4,10 +4,12 @@ use std::time::Duration;
 use http::header::AGE;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::{RecordKind, ReleaseDate, ReleaseList};
+use straightway_mirrors::ReleaseDate;
+use straightway_mirrors::record::RecordKind;
 use tokio::time::timeout;
 
 use super::RuledVisit;
+use super::dates::{DATED_FORM, UNDATED_FORM};
 use crate::clock::now_ms;
 use crate::mirror::local::refuse;
 use crate::mirror::recorded::RecordReader;
@@ -54,16 +56,17 @@ impl RuledVisit<'_> {
 
     /// Dates never change, so anything stored can allow a file. Only a current page can refuse one.
     async fn refusal_by_date(&self, version: Option<&str>, entry: &str) -> Option<MirrorResult> {
-        let verdict = |date, binaries| {
+        let verdict = |date, binaries: &[String]| {
             let release = Release { version, date: Some(date), binaries };
             (self.rules.judge(release, now_ms()), self.rules.needs_date(release, now_ms()))
         };
         let paths = self.page_paths();
         let mut known = None;
-        let forms = [ReleaseList::DATED_FORM, ReleaseList::UNDATED_FORM];
+        let forms = [DATED_FORM, UNDATED_FORM];
         for (path, accept) in paths.iter().flat_map(|path| forms.map(|accept| (path, accept))) {
             if let Some(list) = self.stored_list(path, accept).await.filter(|it| it.knows(entry)) {
-                let release = release_in(&list, entry, version);
+                let binaries = &list.binaries_of(entry);
+                let release = Release { version, date: Some(list.date_of(entry)), binaries };
                 let needs_date = self.rules.needs_date(release, now_ms());
                 if !needs_date && self.rules.judge(release, now_ms()).is_ok() {
                     return None;
@@ -94,7 +97,7 @@ impl RuledVisit<'_> {
             }
         }
         let refusal = match &known {
-            Some(list) => self.rules.judge(release_in(list, entry, version), now_ms()).err()?,
+            Some(list) => verdict(list.date_of(entry), &list.binaries_of(entry)).0.err()?,
             None => without_page.err()?,
         };
         // Clients retry after a failure of the service, and log in after its 401.
@@ -119,7 +122,8 @@ impl RuledVisit<'_> {
         let route_path = &self.client.route.settings.path;
         let served = served.iter().filter_map(|index| index.page.target.strip_prefix(route_path));
         let mut paths: Vec<_> = served.map(str::to_owned).collect();
-        let lookups = self.preset.lookups(&self.place.path, "").into_iter().map(|it| it.path);
+        let lookups =
+            self.preset.family().index_paths(&self.place.path).into_iter().map(|it| it.path);
         // An index in a folder of the origin, such as that of PyTorch, has its files beside or below the project's page.
         let (folder, _) = self.place.path.rsplit_once('/').unwrap_or_default();
         let project = &self.subject.repository;
@@ -146,10 +150,6 @@ impl RuledVisit<'_> {
         let age_s: u64 = parse_header(stored.head.headers(), &AGE).unwrap_or_default();
         Some(now_ms().saturating_sub(age_s.saturating_mul(1000)))
     }
-}
-
-fn release_in<'a>(list: &'a ReleaseList, entry: &str, version: Option<&'a str>) -> Release<'a> {
-    Release { version, date: Some(list.date_of(entry)), binaries: list.binaries_of(entry) }
 }
 
 /// Whether the service has no such page, or not in the form with dates.

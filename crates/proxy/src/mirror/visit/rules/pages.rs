@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
-use straightway_mirrors::UpstreamLocation;
 use straightway_mirrors::record::{
-    PageEdits, PageMergeMode, PageWriter, RecordKind, ReleaseList, version_sort_key,
+    PageEdits, PageMergeMode, PageWriter, RecordKind, version_sort_key,
 };
+use straightway_mirrors::{ReleaseTable, UpstreamLocation};
 
 use super::RuledVisit;
-use super::dates::{PageVersion, copy_of, page_key, unreadable, version_of};
+use super::dates::{DATED_FORM, PageVersion, copy_of, page_key, unreadable, version_of};
 use super::files::is_absent;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
@@ -143,7 +143,7 @@ impl RuledVisit<'_> {
         let Some((_, message)) = highest else {
             return Ok(FilteredPage { outcome: FilterOutcome::Unchanged, expires_ms });
         };
-        if self.kind == RecordKind::Npm && list.names().count() == messages.len() {
+        if self.kind == RecordKind::Npm && list.names().len() == messages.len() {
             return Ok(FilteredPage {
                 outcome: FilterOutcome::Refused(message.clone()),
                 expires_ms,
@@ -183,7 +183,7 @@ impl RuledVisit<'_> {
     /// Judges each entry of `list`. The form with dates is fetched only if it can change a verdict.
     async fn refusals(
         &self,
-        list: &ReleaseList,
+        list: &ReleaseTable,
         spared: &HashSet<&str>,
         is_outage: bool,
     ) -> Result<Refusals, Box<MirrorResult>> {
@@ -193,12 +193,12 @@ impl RuledVisit<'_> {
         let mut undated = Vec::new();
         for name in list.names() {
             let Some(version) = self.version_of(name) else { continue };
+            let binaries = list.binaries_of(name);
             let date = (!is_own && !spared.contains(name)).then(|| list.date_of(name));
-            let release =
-                Release { version: Some(&version), date, binaries: list.binaries_of(name) };
+            let release = Release { version: Some(&version), date, binaries: &binaries };
             let needs_date = self.rules.needs_date(release, now_ms);
             undated.extend(needs_date.then_some(name));
-            entries.push((name, version, date, needs_date));
+            entries.push((name, version, date, binaries, needs_date));
             tokio::task::coop::consume_budget().await;
         }
         let path = as_client(self.client, "").path;
@@ -206,7 +206,7 @@ impl RuledVisit<'_> {
         let mut failure = None;
         // A silent service has kept the client waiting once already.
         if is_outage && !undated.is_empty() {
-            dated = self.stored_list(path, ReleaseList::DATED_FORM).await;
+            dated = self.stored_list(path, DATED_FORM).await;
         }
         if dated.is_none() && !undated.is_empty() {
             match self.dated_list(path, &undated).await {
@@ -216,10 +216,9 @@ impl RuledVisit<'_> {
         }
         let entry_count = entries.len();
         let mut refusals = Refusals { messages: BTreeMap::new(), expires_ms: u64::MAX };
-        for (name, version, date, needs_date) in entries {
+        for (name, version, date, binaries, needs_date) in entries {
             let date = dated.as_ref().filter(|_| needs_date).map(|it| it.date_of(name)).or(date);
-            let release =
-                Release { version: Some(&version), date, binaries: list.binaries_of(name) };
+            let release = Release { version: Some(&version), date, binaries: &binaries };
             if let Err(refusal) = self.rules.judge(release, now_ms) {
                 let end_ms = match refusal.end {
                     RefusalEnd::Never => u64::MAX,

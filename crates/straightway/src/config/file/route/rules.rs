@@ -2,7 +2,7 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use straightway_mirrors::record::parse_time;
+use straightway_mirrors::parse_time;
 use straightway_proxy::route::{AgeLimit, DenyList, MinAge, NamePattern, NameRules};
 use toml::de::DeValue;
 
