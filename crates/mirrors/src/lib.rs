@@ -23,6 +23,7 @@ mod install_item;
 mod kind;
 mod kinds;
 mod lfs;
+pub mod lock;
 mod manifest;
 mod name;
 pub mod package;
@@ -54,10 +55,10 @@ pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
 pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
-pub use name::{ArtifactName, NameError};
+pub use name::NameError;
 pub use preset::{
-    Client, Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation,
-    UpstreamService,
+    ArtifactName, Client, Family, InstallRules, Origin, PackageKind, Preset, PresetInfo,
+    UpstreamLocation, UpstreamService,
 };
 pub use read_only::ReadOnlyPost;
 pub use releases::{

@@ -1,37 +1,14 @@
-//! [`ArtifactName`]: `KIND:NAME`, by which operators name models, images and packages.
-use std::fmt;
+//! Parses an [`ArtifactName`], whose beginning names one of the kinds.
 use std::str::FromStr;
 
 use thiserror::Error;
 
 use crate::kind::RecordKind;
 use crate::kinds::{OLLAMA, find_preset};
-use crate::preset::Preset;
+use crate::preset::{ArtifactName, Preset};
 
 /// Maximum length of a name in bytes.
 const MAX_NAME_BYTES: usize = 1024;
-
-/// The name of a model, image or package, with an optional version. It can also be a prefix that selects several artifacts.
-///
-/// ```
-/// use straightway_mirrors::ArtifactName;
-///
-/// let name: ArtifactName = "pypi:Typing_Extensions==4.0".parse()?;
-/// assert_eq!(name.to_string(), "pypi:typing-extensions@4.0");
-/// assert!(ArtifactName::parse_prefix("huggingface:ORG/")?.selects("org/model"));
-/// # Ok::<(), straightway_mirrors::NameError>(())
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ArtifactName {
-    /// The kind of mirror.
-    pub kind: &'static dyn Preset,
-    /// The name of the model, image or package. For a case-insensitive service, it is left in the case that the user typed.
-    pub repository: String,
-    /// The commit, branch, tag, manifest digest or package version, if the name specifies one.
-    pub version: Option<String>,
-    /// True if `repository` is a name prefix rather than a full name.
-    pub is_beginning: bool,
-}
 
 /// An error from parsing an artifact name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -50,11 +27,6 @@ pub enum NameError {
 }
 
 impl ArtifactName {
-    /// Creates an empty name prefix, which matches all artifacts of `kind`.
-    pub fn all(kind: &'static dyn Preset) -> Self {
-        Self { kind, repository: String::new(), version: None, is_beginning: true }
-    }
-
     /// Parses a name prefix, which may be just `KIND:`. If the text includes a version, the repository name must be complete.
     ///
     /// # Errors
@@ -76,22 +48,6 @@ impl ArtifactName {
             .then(|| Self { repository, ..Self::all(kind) })
             .ok_or_else(|| malformed(text, kind))
     }
-
-    /// Whether this name or prefix matches `repository`, either in full or in its short form (`alpine` for `library/alpine`).
-    pub fn selects(&self, repository: &str) -> bool {
-        let pattern = self.repository.as_bytes();
-        let is_prefix = self.is_beginning;
-        let matches_name = |name: &str| {
-            let name = name.as_bytes();
-            let name = if is_prefix { name.get(..pattern.len()).unwrap_or(name) } else { name };
-            if self.kind.ignores_case() {
-                name.eq_ignore_ascii_case(pattern)
-            } else {
-                name == pattern
-            }
-        };
-        matches_name(repository) || self.kind.short_name(repository).is_some_and(matches_name)
-    }
 }
 
 impl FromStr for ArtifactName {
@@ -106,14 +62,6 @@ impl FromStr for ArtifactName {
         let repository = kind.repository_named(repository).filter(|_| is_valid);
         let repository = repository.ok_or_else(|| malformed(text, kind))?;
         Ok(Self { kind, repository, version: version.map(str::to_owned), is_beginning: false })
-    }
-}
-
-impl fmt::Display for ArtifactName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.kind.about().name, self.repository)?;
-        let Some(version) = &self.version else { return Ok(()) };
-        write!(f, "{}{version}", self.kind.version_mark(version))
     }
 }
 

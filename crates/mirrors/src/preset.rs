@@ -1,5 +1,7 @@
 //! [`Preset`]: all that the node knows about one kind of service.
 mod family;
+pub(crate) mod locks;
+mod name;
 
 use std::fmt;
 
@@ -7,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 pub use self::family::{Family, InstallRules, PackageKind};
+pub use self::name::ArtifactName;
 use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;

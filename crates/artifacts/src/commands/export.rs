@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::bundle::{EarlierFile, MAX_BUNDLE_FILES};
+use straightway_mirrors::lock::LockedPackage;
 use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::Proxy;
@@ -20,7 +21,6 @@ use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
 use crate::ledger::LOST_LEDGER_ADVICE;
-use crate::lock::LockedPackage;
 use crate::service::Artifacts;
 
 const KEEP_ADVICE: &str = "warm or import with --keep first, or export names without --kept";

@@ -1,11 +1,11 @@
 //! Finds the stored files to export for the packages listed in a lock file.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
 use straightway_mirrors::record::ArtifactRecord;
 
 use crate::error::KeepError;
 use crate::inventory::Artifact;
-use crate::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
 
 /// Maximum number of packages listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 10;
@@ -197,8 +197,9 @@ fn stored_positions(
 mod tests {
     use std::path::Path;
 
+    use straightway_mirrors::lock::{LockFormat, TargetMachine};
+
     use super::*;
-    use crate::lock::{LockFormat, TargetMachine};
 
     #[test]
     fn an_export_may_lack_only_the_source_for_a_second_c_library() {

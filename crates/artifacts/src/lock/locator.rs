@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use http::Uri;
 use straightway_mirrors::Preset;
+use straightway_mirrors::lock::{IndexLocation, LockedPackage};
 use straightway_proxy::route::OriginAddress;
 use straightway_proxy::{PublicUrl, Route, Routes};
-
-use super::location::IndexLocation;
-use super::package::LockedPackage;
 
 /// The routes and the names of a node.
 pub struct IndexLocator<'a> {

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use http::Uri;
 use parking_lot::Mutex;
+use straightway_mirrors::lock::{IndexLocation, LockedPackage, describe_index};
 use straightway_mirrors::{ArtifactName, Preset};
 
 use super::error::WarmError;
 use super::requests::WarmClient;
-use crate::lock::{IndexLocation, LockedPackage, default_index, describe_index, selects_no_host};
+use crate::lock::{default_index, selects_no_host};
 
 /// What a run knows about the indexes of its packages.
 #[derive(Default)]
@@ -267,8 +268,9 @@ fn first_and_count(first: &str, count: usize) -> String {
 mod tests {
     use std::path::Path;
 
+    use straightway_mirrors::lock::{LockFormat, TargetMachine};
+
     use super::*;
-    use crate::lock::{LockFormat, TargetMachine};
 
     /// A `?` marks an index that causes a warning, and `!` the end at an unknown index.
     fn choose(options: &str, has_hashes: bool, named_paths: &str) -> String {

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Uri};
 use serde::de::DeserializeOwned;
+use straightway_mirrors::lock::WheelGap;
 use straightway_mirrors::{Digest, Preset, ReleaseTable};
 
 use super::error::WarmError;
@@ -12,7 +13,6 @@ use super::requests::{ClientRequest, ResponseSummary, WarmClient};
 use super::retry::RetryState;
 use super::selection::FileSelection;
 use crate::keep::messages::KeptChoice;
-use crate::lock::WheelGap;
 
 /// Maximum size in bytes of a file listing or manifest. It equals a mirror's limit for the page of a package.
 const MAX_DOCUMENT_BYTES: usize = 256 << 20;

@@ -1,12 +1,12 @@
 //! Reproduces the requests with which npm installs one version of a package.
 
+use straightway_mirrors::lock::LockedPackage;
 use straightway_mirrors::{ArtifactName, ReleaseRow};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
 use super::requests::ClientRequest;
 use super::target::encode_request_target;
-use crate::lock::LockedPackage;
 
 /// The `Accept` header for npm's abbreviated package metadata. When offline, the mirror also serves this form to clients that request the
 /// full metadata.

@@ -1,10 +1,11 @@
 //! Searches the indexes or registries of a package for its version.
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::lock::LockedPackage;
 
 use super::error::WarmError;
 use super::listing::TargetLister;
 use super::{npm, pypi};
-use crate::lock::{LockedPackage, default_index};
+use crate::lock::default_index;
 
 /// Adds the files of a Python or npm package to `lister`, from the first index that has the version. Returns the resolved version.
 pub(super) async fn list(

@@ -2,9 +2,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::str::FromStr;
 
+use straightway_mirrors::lock::{PythonVersion, TargetMachine};
 use straightway_mirrors::{ImageDescriptor, ImagePlatform};
-
-use crate::lock::{PythonVersion, TargetMachine};
 
 /// A value of `--platform`. An empty `os` stands for all platforms.
 #[derive(Debug, Clone, Default)]

@@ -1,11 +1,11 @@
 //! Reproduces the requests with which pip and uv install one release of a Python project.
 use pep440_rs::Version;
+use straightway_mirrors::lock::LockedPackage;
 use straightway_mirrors::{Algorithm, ArtifactName, ReleaseRow, UpstreamLocation};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
 use super::requests::ClientRequest;
-use crate::lock::LockedPackage;
 
 /// An `Accept` header that prefers the JSON project page, as pip and uv do. The mirror caches one page for all clients that accept JSON.
 const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";

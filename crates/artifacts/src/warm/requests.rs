@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_caching::{CACHE_STATUS, Timestamp, resolve_reference};
 use straightway_mirrors::Preset;
+use straightway_mirrors::lock::IndexLocation;
 use straightway_proxy::explain::{
     CHECK_COMMAND, CheckReport, CheckedResponse, EXPLAIN_HEADER, WITH_SIZES_HEADER,
 };
@@ -24,7 +25,6 @@ use super::transport::{
     BUCKET_QUERY_PREFIX, INDEX_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
     TRANSIENT_HEADER, Transport,
 };
-use crate::lock::IndexLocation;
 
 /// Maximum number of bytes read from an error response or a cache check report.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;

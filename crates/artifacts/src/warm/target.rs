@@ -3,12 +3,12 @@ use std::fmt;
 
 use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use straightway_mirrors::lock::LockedPackage;
 use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, Family, NameError};
 
 use super::error::display_path;
 use super::transport::Transport;
-use crate::lock::LockedPackage;
 
 /// Characters to percent-encode in a request target. `%` is excluded, because URLs from the user are already encoded.
 const URL_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');

@@ -16,6 +16,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use straightway_ledger::TagChanges;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::lock::WheelGap;
 use straightway_mirrors::record::RecordKind;
 use straightway_proxy::explain::CheckReport;
 
@@ -35,7 +36,6 @@ use super::target::WarmTarget;
 use super::transport::Transport;
 use super::{bucket, docker, huggingface, packages};
 use crate::keep::messages::{ChoiceQuery, ChoiceRequest, KeepSummary, KeptChoice};
-use crate::lock::WheelGap;
 use crate::needs::ModelDependency;
 
 /// Maximum number of download rounds. Later rounds refetch evicted files, which helps because the cache favours a file that returns soon

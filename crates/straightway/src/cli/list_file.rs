@@ -4,10 +4,10 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use straightway_artifacts::lock::{
+use straightway_artifacts::warm::Platform;
+use straightway_mirrors::lock::{
     LockFormat, MAX_FILE_BYTES, ParsedLockFile, PythonVersion, TargetMachine,
 };
-use straightway_artifacts::warm::Platform;
 
 use super::typed_path::path_parser;
 use crate::config::encoding;

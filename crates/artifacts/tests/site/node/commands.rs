@@ -18,7 +18,6 @@ use straightway_artifacts::commands::{
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
 };
-use straightway_artifacts::lock::LockFormat;
 use straightway_artifacts::warm::{
     KeepDuration, KeepListFuture, Keeper, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
     Platform, Transport, WarmError, WarmObserver, WarmOptions, WarmRun, WarmTarget,
@@ -26,6 +25,7 @@ use straightway_artifacts::warm::{
 use straightway_artifacts::{KeepError, Requester, TagChanges};
 use straightway_cache::Purge;
 use straightway_mirrors::bundle::{EarlierFile, ImportMode};
+use straightway_mirrors::lock::LockFormat;
 use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::mpsc;

@@ -8,7 +8,7 @@ use super::package::LockedPackage;
 const MAX_NAMES_IN_WARNING: usize = 20;
 
 /// A Python package that has no compatible wheel for some target machines.
-pub(crate) struct WheelGap {
+pub struct WheelGap {
     package: String,
     machines: String,
     has_source: bool,
@@ -20,7 +20,7 @@ pub(crate) struct WheelGap {
 impl LockedPackage {
     /// Finds the target machines that have no compatible wheel among `files`. Returns `None` if all have a wheel, or if this is not a
     /// Python package.
-    pub(crate) fn find_wheel_gap(&self, files: &[&str]) -> Option<WheelGap> {
+    pub fn find_wheel_gap(&self, files: &[&str]) -> Option<WheelGap> {
         if !self.is_python() {
             return None;
         }
@@ -48,7 +48,7 @@ impl LockedPackage {
 impl WheelGap {
     /// Formats one warning for each package with missing wheels. Packages that lack only musl wheels are common, so they share a single
     /// warning, unless `--platform` asks for musl.
-    pub(crate) fn warnings(gaps: &[Self]) -> Vec<String> {
+    pub fn warnings(gaps: &[Self]) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut musl_gaps = BTreeMap::<_, BTreeSet<_>>::new();
         let mut platforms = BTreeSet::new();

@@ -25,13 +25,13 @@ pub struct TargetMachine {
     architecture: String,
     /// The C library, `glibc` or `musl`. `None` matches both.
     libc: Option<String>,
-    pub(super) python: Option<PythonVersion>,
+    pub(crate) python: Option<PythonVersion>,
 }
 
 /// A minor version of CPython 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PythonVersion {
-    pub(super) minor: u8,
+    pub(crate) minor: u8,
     is_free_threaded: bool,
 }
 
@@ -64,7 +64,10 @@ impl PythonVersion {
 
 impl TargetMachine {
     /// Creates a target machine from OCI platform names such as `linux` and `amd64`. An empty `os` matches all platforms.
-    pub(crate) fn new(
+    ///
+    /// # Errors
+    /// No packages are built for this system or architecture.
+    pub fn new(
         os: &str,
         architecture: &str,
         libc: Option<&str>,
@@ -88,12 +91,12 @@ impl TargetMachine {
         })
     }
 
-    pub(super) fn is_any_platform(&self) -> bool {
+    pub(crate) fn is_any_platform(&self) -> bool {
         self.os.is_empty()
     }
 
     /// Expands a Linux machine with an unspecified C library into a glibc and a musl variant. Any other machine is returned unchanged.
-    pub(super) fn with_each_libc(&self) -> Vec<Self> {
+    pub(crate) fn with_each_libc(&self) -> Vec<Self> {
         if self.os != "linux" || self.libc.is_some() {
             return vec![self.clone()];
         }
@@ -101,14 +104,14 @@ impl TargetMachine {
     }
 
     /// For a musl machine, returns the `--platform` value of its glibc equivalent, such as `linux/amd64/glibc`. Otherwise returns `None`.
-    pub(super) fn glibc_platform(&self) -> Option<String> {
+    pub(crate) fn glibc_platform(&self) -> Option<String> {
         (self.libc.as_deref() == Some("musl"))
             .then(|| format!("{}/{}/glibc", self.os, self.architecture))
     }
 
     /// Returns the value of a Python environment marker variable such as `sys_platform`. Returns `None` for version variables and for
     /// values that this machine description does not determine.
-    pub(super) fn marker_variable(&self, name: &str) -> Option<&'static str> {
+    pub(crate) fn marker_variable(&self, name: &str) -> Option<&'static str> {
         Some(match (name, &*self.os) {
             ("implementation_name", _) if self.python.is_some() => "cpython",
             ("platform_python_implementation", _) if self.python.is_some() => "CPython",
@@ -132,7 +135,7 @@ impl TargetMachine {
     }
 
     /// Whether `file` is the file name of a wheel that this machine can install.
-    pub(super) fn supports_wheel(&self, file: &str) -> bool {
+    pub(crate) fn supports_wheel(&self, file: &str) -> bool {
         let mut tags = file.strip_suffix(".whl").unwrap_or_default().rsplit('-');
         let (Some(platforms), Some(abis), Some(interpreters)) =
             (tags.next(), tags.next(), tags.next())
@@ -149,7 +152,7 @@ impl TargetMachine {
 
     /// Whether npm would install a package with these `os`, `cpu` and `libc` fields on this machine. Each is a space-separated list in
     /// which `!` excludes a value.
-    pub(super) fn supports_npm_package(&self, os: &str, cpu: &str, libc: &str) -> bool {
+    pub(crate) fn supports_npm_package(&self, os: &str, cpu: &str, libc: &str) -> bool {
         let allows = |list: &str, value: &str| {
             let words = || list.split_whitespace();
             !words().any(|word| word.strip_prefix('!') == Some(value))

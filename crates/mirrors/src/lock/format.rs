@@ -1,10 +1,12 @@
 //! [`LockFormat`]: detects a lock file's format from its content, because piped input has no file name.
 use std::path::Path;
 
-use super::machine::TargetMachine;
-use super::package::ParsedLockFile;
-use super::text::{content_lines, normalize_newlines};
-use super::{npm, pnpm, poetry, pylock, requirements, unread, uv, yarn};
+use super::unread;
+use crate::kinds::npm::lock::{package_lock, pnpm, yarn};
+use crate::kinds::pypi::lock::{poetry, pylock, requirements, uv};
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::ParsedLockFile;
+use crate::preset::locks::text::{content_lines, format_parse_error, is_json, normalize_newlines};
 
 /// A kind of lock file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +42,7 @@ impl LockFormat {
             let mut head = content_lines(text).take_while(|line| !line.starts_with('['));
             text.contains(key) && head.any(|line| assigns_key(line, key, '='))
         };
-        Some(if unread::is_json(text) {
+        Some(if is_json(text) {
             if is_npm_lock(text) { Self::Npm } else { Self::Unsupported }
         } else if has_before_tables("lock-version") {
             Self::PyLock
@@ -68,7 +70,10 @@ impl LockFormat {
         })
     }
 
-    /// Parses `text`, the content of the lock file at `path`. `load` reads any included file. Error messages start with the file's path.
+    /// Parses `text`, the content of the lock file at `path`. `load` reads any included file.
+    ///
+    /// # Errors
+    /// The lock is malformed or too large, or its format is not read. The message starts with the file's path.
     pub fn read(
         self,
         path: &Path,
@@ -85,14 +90,14 @@ impl LockFormat {
             Self::Uv => uv::read(text, machines),
             Self::PyLock => pylock::read(text, machines),
             Self::Poetry => poetry::read(text, machines),
-            Self::Npm => npm::read(text, machines),
+            Self::Npm => package_lock::read(text, machines),
             Self::Pnpm => pnpm::read(text, machines),
             Self::YarnClassic => yarn::read_classic(text, machines),
             Self::YarnBerry => yarn::read_berry(text, machines),
             Self::Unsupported => Err(unread::unsupported_message(text)),
         };
         lock.map(ParsedLockFile::with_digest)
-            .map_err(|reason| unread::format_parse_error(path, text, reason))
+            .map_err(|reason| format_parse_error(path, text, reason))
     }
 }
 

@@ -2,9 +2,9 @@
 //! platform's `node_modules`.
 use std::collections::HashMap;
 
-use super::machine::TargetMachine;
-use super::npm_entry::NpmEntry;
-use super::package::{ParsedLockFile, check_count};
+use super::entry::NpmEntry;
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{ParsedLockFile, check_count};
 
 /// Maximum path length of an optional dependency that is checked. This bounds the search through parent folders.
 const MAX_PATH_BYTES: usize = 512;

@@ -10,17 +10,17 @@ pub struct IndexLocation {
     /// The index's path at the node, or `None` if the node does not know the index.
     pub path: Option<String>,
     /// Whether only the URL's path fits, as in a lock that was made at another site.
-    pub(crate) is_guess: bool,
+    pub is_guess: bool,
     /// Whether the path belongs to a mirror, and not to a plain route.
-    pub(crate) is_mirror: bool,
+    pub is_mirror: bool,
     /// The host pattern of the route that has the index, if the command does not reach that route.
-    pub(crate) other_host: Option<String>,
+    pub other_host: Option<String>,
     /// The paths to search in place of an unknown index at an offline site, which can neither tell a name nor fetch a namesake.
     pub offline_paths: Vec<String>,
     /// The names of the mirrors that store the index's packages. Mirrors with the same origins share them.
     #[serde(skip)]
-    pub(crate) mirrors: Vec<Arc<str>>,
+    pub mirrors: Vec<Arc<str>>,
     /// Whether the index belongs to the main mirror of its kind.
     #[serde(skip)]
-    pub(crate) is_main: bool,
+    pub is_main: bool,
 }

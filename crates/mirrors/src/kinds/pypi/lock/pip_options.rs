@@ -1,7 +1,8 @@
 //! The names of the options in requirements files, and pip's choice between wheels and source archives.
 use std::collections::HashSet;
 
-use super::package::{LockedPackage, check_count, normalize_name};
+use super::names::normalize_name;
+use crate::preset::locks::package::{LockedPackage, check_count};
 
 const ALL: &str = ":all:";
 /// The long options allowed in a requirements file. pip also accepts unambiguous prefixes of them.

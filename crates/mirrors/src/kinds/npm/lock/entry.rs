@@ -1,8 +1,10 @@
 //! [`NpmEntry`]: what the locks of npm, pnpm and Yarn say about a package of an npm registry.
 use data_encoding::{BASE64, HEXLOWER};
 
-use super::machine::TargetMachine;
-use super::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, strip_url_secrets};
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{
+    LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, strip_url_secrets,
+};
 
 /// Maximum number of hashes per package.
 const MAX_HASHES: usize = 16;

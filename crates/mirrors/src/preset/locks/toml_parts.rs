@@ -13,7 +13,7 @@ const MAX_PART_TOKENS: usize = 500_000;
 const MAX_TOKENS: usize = 6_000_000;
 
 /// Parses a TOML lock file section by section. Calls `visit` for the preamble, and then once for each package.
-pub(super) fn for_each_part<T: DeserializeOwned>(
+pub(crate) fn for_each_part<T: DeserializeOwned>(
     text: &str,
     mut visit: impl FnMut(T) -> Result<(), String>,
 ) -> Result<(), String> {

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use pep440_rs::Version;
 use serde::Deserialize;
 
-use super::machine::TargetMachine;
 use super::marker::may_match;
-use super::package::{
-    LockedPackage, ParsedLockFile, check_count, index_url, normalize_name, version_of,
-};
-use super::toml_parts::for_each_part;
+use super::names::{normalize_name, version_of};
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{LockedPackage, ParsedLockFile, check_count, index_url};
+use crate::preset::locks::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
 struct Part {
@@ -58,7 +57,7 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut packages = Vec::new();
     let mut metadata = Metadata::default();
     for_each_part(text, |part: Part| {

@@ -1,4 +1,4 @@
-//! Samples of the locks of pnpm, Yarn and Poetry, the files that are refused, and pip's options.
+//! Samples of the locks of pnpm, Yarn and Poetry, and the files that are refused.
 use super::read;
 
 pub(super) const PNPM_5: &str = "packages:
@@ -35,7 +35,7 @@ snapshots:
   native@1.0.0: {optional: True}
   required@1.0.0(native@1.0.0): {}
 ";
-pub(super) const YARN: &str = r#"# yarn lockfile v1
+pub(crate) const YARN: &str = r#"# yarn lockfile v1
 
 "alias@npm:@s/real@^1", "@s/real@>= 1":
   version "1.0.0"
@@ -83,7 +83,7 @@ lock-version = '1.1'
 [metadata.files]
 a-b = [{ file = 'a.b-1.zip' }, { file = 'a.b-2.0.zip' }]
 ";
-pub(super) const POETRY_2: &str = r#"[[package]]
+pub(crate) const POETRY_2: &str = r#"[[package]]
 name = "always"
 version = "1"
 description = """
@@ -108,7 +108,7 @@ lock-version = "2.1"
 "#;
 
 #[track_caller]
-fn assert_refused(text: &str, expected: &str) {
+pub(crate) fn assert_refused(text: &str, expected: &str) {
     let error = read(text, "/").unwrap_err();
     assert!(error.contains(expected), "{error}");
 }
@@ -148,30 +148,4 @@ fn a_lock_that_would_take_much_memory_is_refused() {
     );
     let index = "i".repeat(100_000);
     assert_refused(&format!("-i http://{index}\n{}", "a==1\n".repeat(700)), "too long");
-}
-
-#[test]
-fn the_hash_in_a_url_of_yarn_counts() {
-    let lock = read(YARN, "/").unwrap();
-    assert_eq!(lock.packages[1].hashes, [format!("sha1:{}", "0123456789".repeat(4))]);
-}
-
-#[test]
-fn options_choose_wheels_or_sources_as_in_pip() {
-    let files = [("a_b-1-py3-none-any.whl", None), ("a_b-1.tar.gz", None)];
-    for (options, expected) in [
-        ("--no-binary :all:\n--only-binary A__b", [true, false]),
-        ("--only-binary a-b\n--no-binary :all:", [false, true]),
-        ("--only-b=:all: --no-b=c,a.b", [false, true]),
-        ("--no-binary :all:,:none:,c", [true, true]),
-    ] {
-        let lock = read(&format!("{options}\na-b==1"), "/").unwrap();
-        assert_eq!(lock.packages[0].select_files(&files).unwrap(), expected, "{options}");
-    }
-    assert_refused("--only a", "--only-binary or --only-final");
-}
-
-#[test]
-fn a_group_of_poetry_without_a_marker_needs_its_package_everywhere() {
-    assert_eq!(read(POETRY_2, "linux/amd64").unwrap().packages.len(), 1);
 }

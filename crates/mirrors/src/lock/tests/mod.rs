@@ -1,6 +1,5 @@
 //! Lock files as their tools write them, and generated ones.
-mod formats;
-mod gaps;
+pub(crate) mod formats;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,10 +8,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use serde_json::json;
-use straightway_mirrors::Digest;
 
 use self::formats::{BERRY, PNPM_5, PNPM_9, POETRY_1, POETRY_2, YARN};
-use super::marker::may_match;
 use super::{LockFormat, ParsedLockFile, TargetMachine};
 
 const REQUIREMENTS: &str = r#"# generated
@@ -27,7 +24,7 @@ colorama==0.4 \
     ; os_name == 'nt'
 local @ file:///build/local
 "#;
-const UV: &str = r#"version = 1
+pub(crate) const UV: &str = r#"version = 1
 requires-python = ">=3.9"
 [[package]]
 name = "app"
@@ -63,13 +60,13 @@ const NPM_3: &str = r#"{ "lockfileVersion": 3, "packages": {
   "web/node_modules/nested": { "version": "2.0.0" } } }"#;
 
 /// Parses `OS/ARCH[/LIBC][ PYTHON]`.
-fn machine(text: &str) -> TargetMachine {
+pub(crate) fn machine(text: &str) -> TargetMachine {
     let (platform, python) = text.split_once(' ').unwrap_or((text, ""));
     let parts: Vec<_> = platform.split('/').collect();
     TargetMachine::new(parts[0], parts[1], parts.get(2).copied(), python.parse().ok()).unwrap()
 }
 
-fn read(text: &str, platform: &str) -> Result<ParsedLockFile, String> {
+pub(crate) fn read(text: &str, platform: &str) -> Result<ParsedLockFile, String> {
     let load = |_: &Path| Ok("base===1\n-r lock".to_owned());
     LockFormat::of(text).ok_or("a list")?.read(
         Path::new("app/lock"),
@@ -164,70 +161,7 @@ fn an_error_says_what_to_do() {
     }
 }
 
-#[test]
-fn wheels_are_chosen_by_their_tags() {
-    for (tags, fits, other) in [
-        (
-            "cp312-cp312-manylinux_2_17_x86_64.manylinux2014_x86_64",
-            "linux/amd64 3.12",
-            "linux/amd64/musl",
-        ),
-        ("cp39-abi3-musllinux_1_2_aarch64", "linux/arm64 3.13", "linux/arm64 3.8"),
-        ("cp313-cp313t-win_amd64", "windows/amd64 3.13t", "windows/amd64 3.13"),
-        ("py2.py3-none-macosx_10_9_universal2", "macos/arm64 3.12.1", "linux/arm64"),
-        ("pp310-pypy310_pp73-win32", "windows/386", "/ 3.10"),
-    ] {
-        let runs = [fits, other]
-            .map(|platform| machine(platform).supports_wheel(&format!("a-1-{tags}.whl")));
-        assert_eq!(runs, [true, false], "{tags}");
-    }
-}
-
-#[test]
-fn versions_and_hashes_choose_as_in_pip() {
-    let [listed, later] =
-        ["1", "2"].map(|digit| format!("sha256:{}", digit.repeat(64)).parse::<Digest>().unwrap());
-    let package =
-        read(&format!("a==1.0 --hash={listed}"), "linux/amd64").unwrap().packages.remove(0);
-    assert_eq!(
-        package.versions_among(["1.0.0", "1.0.1", "1.0+cpu"].into_iter()),
-        ["1.0+cpu", "1.0.0"]
-    );
-    let files = [("a-1.0-py3-none-any.whl", Some(&later)), ("a-1.0.tar.gz", Some(&listed))];
-    assert_eq!(package.select_files(&files), Ok(vec![false, true]));
-    assert!(package.select_files(&files[..1]).unwrap_err().contains("another hash"));
-}
-
-/// A marker with its value on Linux with Python 3.12.
-fn markers() -> impl Strategy<Value = (String, bool)> {
-    let comparisons = select(vec![
-        ("sys_platform=='linux'", true),
-        ("\"nt\" == os_name", false),
-        ("platform_machine not in 'x86_64 AMD64'", false),
-        ("python_version > '3.9'", true),
-        ("python_full_version == '3.11.*'", false),
-    ]);
-    comparisons.prop_map(|(text, value)| (text.to_owned(), value)).prop_recursive(
-        3,
-        12,
-        3,
-        |inner| {
-            (inner.clone(), inner.clone(), inner).prop_map(|(a, b, c)| {
-                (format!("({} or {} and {})", a.0, b.0, c.0), a.1 || b.1 && c.1)
-            })
-        },
-    )
-}
-
 proptest! {
-    #[test]
-    fn knowing_less_about_a_machine_drops_no_package((marker, value) in markers()) {
-        prop_assert_eq!(may_match(Some(&marker), &machine("linux/amd64 3.12")), Ok(value));
-        for vaguer in ["linux/amd64", "/ 3.12", "/"] {
-            prop_assert!(may_match(Some(&marker), &machine(vaguer)).unwrap() || !value);
-        }
-    }
-
     #[test]
     fn all_formats_give_the_same_pins(
         pins in btree_map("[a-z]{1,6}", (0..99_u8, any::<[u8; 32]>(), any::<bool>()), 1..5),

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::machine::TargetMachine;
 use super::marker::matching_machines;
-use super::package::{
-    LockedPackage, ParsedLockFile, file_name, index_url, strip_url_secrets, version_of,
+use super::names::version_of;
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{
+    LockedPackage, ParsedLockFile, file_name, index_url, strip_url_secrets,
 };
-use super::toml_parts::for_each_part;
+use crate::preset::locks::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -39,7 +40,7 @@ struct Archive {
     hashes: BTreeMap<String, String>,
 }
 
-pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     for_each_part(text, |part: Part| {
         if let Some(version) = part.lock_version.filter(|text| text.split('.').next() != Some("1"))

@@ -4,7 +4,7 @@
 //! needs.
 use pep440_rs::{Version, VersionSpecifier};
 
-use super::machine::TargetMachine;
+use crate::preset::locks::machine::TargetMachine;
 
 const MAX_DEPTH: usize = 32;
 /// The highest patch version tried when evaluating `python_full_version`, because a target specifies only Python's minor version.

@@ -2,10 +2,10 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use super::machine::TargetMachine;
-use super::npm_entry::{NpmEntry, split_name};
-use super::package::{ParsedLockFile, check_count};
-use super::tree::walk_yaml;
+use super::entry::{NpmEntry, split_name};
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{ParsedLockFile, check_count};
+use crate::preset::locks::tree::walk_yaml;
 
 #[derive(Default)]
 struct PnpmPackage {
@@ -16,7 +16,7 @@ struct PnpmPackage {
     is_optional: bool,
 }
 
-pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     let mut package = PnpmPackage::default();
     let mut has_snapshots = false;

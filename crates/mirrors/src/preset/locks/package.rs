@@ -7,15 +7,17 @@ use pep440_rs::Version;
 use percent_encoding::percent_decode_str;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use straightway_mirrors::{ArtifactName, Digest, Sha256, UpstreamLocation, find_preset};
 
 use super::location::IndexLocation;
 use super::machine::TargetMachine;
+use crate::digest::Digest;
+use crate::preset::ArtifactName;
+use crate::sha256::Sha256;
 
 /// Maximum number of packages in a lock file. Equal to the maximum number of files in a bundle.
 const MAX_PACKAGES: usize = 200_000;
 /// Maximum size in bytes of one package's entry in a lock file.
-pub(super) const MAX_ENTRY_BYTES: usize = 8 << 20;
+pub(crate) const MAX_ENTRY_BYTES: usize = 8 << 20;
 /// Stands for an index that is a folder or a variable, which no mirror serves.
 const INDEX_WITHOUT_URL: &str = "an index without a plain HTTP URL";
 
@@ -35,29 +37,29 @@ pub struct LockedPackage {
     #[serde(serialize_with = "serialize_name", deserialize_with = "deserialize_name")]
     pub name: ArtifactName,
     /// The machines that install the package.
-    pub(super) machines: Vec<TargetMachine>,
+    pub(crate) machines: Vec<TargetMachine>,
     /// The allowed file hashes, such as `sha256:HEX`, for files not listed in `files`. If the list is empty, any content is accepted.
-    pub(super) hashes: Vec<String>,
+    pub(crate) hashes: Vec<String>,
     /// The allowed hashes of each needed file, keyed by file name. Empty if the lock file does not list file names.
-    pub(super) files: BTreeMap<String, Vec<String>>,
+    pub(crate) files: BTreeMap<String, Vec<String>>,
     /// Whether wheels are excluded, as with pip's `--no-binary`.
-    pub(super) is_source_only: bool,
+    pub(crate) is_source_only: bool,
     /// Whether source archives are excluded, as with pip's `--only-binary`.
     #[serde(default)]
-    pub(super) is_wheel_only: bool,
+    pub(crate) is_wheel_only: bool,
     /// The URLs of the package's indexes in order of preference, without credentials. An empty string means the client's default index.
     #[serde(default)]
-    pub(crate) indexes: Vec<String>,
+    pub indexes: Vec<String>,
     /// Whether the lock names no index, so that the first of `indexes` is derived from the URL of a file.
     #[serde(default)]
-    pub(crate) is_index_inferred: bool,
+    pub is_index_inferred: bool,
     /// Where the node serves each of `indexes`. Filled in only during an export.
     #[serde(skip)]
-    pub(crate) locations: Vec<Arc<IndexLocation>>,
+    pub locations: Vec<Arc<IndexLocation>>,
     /// Identifies the lock file that lists this package, by a digest of all its pinned versions. `--keep` records the digest, so that
     /// eviction protection can be ended for one lock file at a time.
     #[serde(default)]
-    pub(crate) lock: String,
+    pub lock: String,
 }
 
 /// A file available from an index or the cache, as `(file name, digest if known)`.
@@ -66,7 +68,7 @@ pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
 impl ParsedLockFile {
     /// Computes a digest of all pinned names and versions and stores it in each package. The digest identifies the lock file regardless of
     /// entry order and format.
-    pub(super) fn with_digest(mut self) -> Self {
+    pub(crate) fn with_digest(mut self) -> Self {
         let names: BTreeSet<_> =
             self.packages.iter().map(|package| package.name.to_string()).collect();
         let digest = names
@@ -78,26 +80,26 @@ impl ParsedLockFile {
         self
     }
 
-    pub(super) fn add(&mut self, package: LockedPackage) -> Result<(), String> {
+    pub(crate) fn add(&mut self, package: LockedPackage) -> Result<(), String> {
         self.packages.push(package);
         check_count(self.packages.len())
     }
 
-    pub(super) fn warn(&mut self, warning: String) -> Result<(), String> {
+    pub(crate) fn warn(&mut self, warning: String) -> Result<(), String> {
         if self.warnings.last() != Some(&warning) {
             self.warnings.push(warning);
         }
         check_count(self.warnings.len())
     }
 
-    pub(super) fn warn_skipped(&mut self, label: &str, source: &str) -> Result<(), String> {
+    pub(crate) fn warn_skipped(&mut self, label: &str, source: &str) -> Result<(), String> {
         self.warn(format!(
             "{label} is left out, because it comes from {source}; carry it separately"
         ))
     }
 
     /// Returns those `locked_hashes` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
-    pub(super) fn supported_hashes(
+    pub(crate) fn supported_hashes(
         &mut self,
         name: &ArtifactName,
         locked_hashes: &[String],
@@ -123,7 +125,7 @@ impl ParsedLockFile {
 
     /// Adds a package whose files the lock file lists, retaining only the files that a target machine needs. Warns about each machine that
     /// has no usable file, and skips the package if no file remains.
-    pub(super) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
+    pub(crate) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
         let all_files = std::mem::take(&mut package.files);
         let mut needed_files = BTreeMap::new();
         for machine in std::mem::take(&mut package.machines) {
@@ -147,7 +149,7 @@ impl ParsedLockFile {
 }
 
 impl LockedPackage {
-    pub(super) fn new(
+    pub(crate) fn new(
         kind: &str,
         name: &str,
         version: &str,
@@ -210,6 +212,9 @@ impl LockedPackage {
 
     /// Selects the files that the target machines need, and returns one flag per `offered` file. An error is a sentence fragment such as
     /// `lacks FILE`, which the caller prefixes with the package name.
+    ///
+    /// # Errors
+    /// A file that the lock lists is absent or has another hash, or a machine gets no file.
     pub fn select_files(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
         let locked_files: Vec<_> = self.files.keys().map(String::as_str).collect();
         let mut missing_files =
@@ -253,7 +258,7 @@ impl LockedPackage {
 
     /// Whether `file` may be missing without causing an error. True if it is a source archive and `selected_files` has a wheel for every
     /// target machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
-    pub(crate) fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
+    pub fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
         let has_wheel = |machine: &TargetMachine| {
             !machine.is_any_platform()
                 && selected_files.iter().any(|name| machine.supports_wheel(name))
@@ -273,12 +278,12 @@ impl LockedPackage {
     }
 
     /// Whether the lock file has a hash for every file of this package.
-    pub(crate) fn has_hashes(&self) -> bool {
+    pub fn has_hashes(&self) -> bool {
         self.files.values().map(Vec::len).min().unwrap_or(self.hashes.len()) > 0
     }
 
     /// Returns the digests that the lock file allows for `file`. Empty if it specifies no hash.
-    pub(crate) fn digests_of(&self, file: &str) -> Vec<Digest> {
+    pub fn digests_of(&self, file: &str) -> Vec<Digest> {
         self.hashes_of(file).iter().filter_map(|hash| hash.parse().ok()).collect()
     }
 
@@ -298,7 +303,7 @@ impl LockedPackage {
 
     /// Selects the files that `machine` needs. All compatible wheels are included, because the installer's choice cannot be predicted.
     /// Source archives are added if no wheel fits a C library (glibc or musl) that the machine may use.
-    pub(super) fn files_for<'a>(
+    pub(crate) fn files_for<'a>(
         &self,
         machine: &TargetMachine,
         names: impl Iterator<Item = &'a str>,
@@ -319,7 +324,7 @@ impl LockedPackage {
 }
 
 /// Strips the credentials and query, which may be secret, from an HTTP(S) URL. Returns `None` for other schemes.
-pub(super) fn strip_url_secrets(text: &str) -> Option<String> {
+pub(crate) fn strip_url_secrets(text: &str) -> Option<String> {
     let (scheme, rest) = text.split_once("://")?;
     let scheme = ["http", "https"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme))?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -327,37 +332,23 @@ pub(super) fn strip_url_secrets(text: &str) -> Option<String> {
 }
 
 /// Converts a lock's text for an index to an entry of [`LockedPackage::indexes`].
-pub(super) fn index_url(text: &str) -> String {
+pub(crate) fn index_url(text: &str) -> String {
     let other = if text.is_empty() { "" } else { INDEX_WITHOUT_URL };
     strip_url_secrets(text).unwrap_or_else(|| other.to_owned())
 }
 
 /// Names an index in a message. A malformed URL is not shown, because its password may not have been recognized.
-pub(crate) fn describe_index(url: &str) -> String {
+pub fn describe_index(url: &str) -> String {
     if url.contains(['@', '?', '#']) { INDEX_WITHOUT_URL.to_owned() } else { format!("{url:.200}") }
 }
 
-pub(super) fn file_name(url: &str) -> String {
+pub(crate) fn file_name(url: &str) -> String {
     let name = url.split(['?', '#']).next().and_then(|path| path.rsplit('/').next());
     percent_decode_str(name.unwrap_or_default()).decode_utf8_lossy().into_owned()
 }
 
-/// The version in the name of a wheel or a source archive.
-pub(super) fn version_of(file: &str) -> Option<String> {
-    find_preset("pypi")?
-        .subject(&UpstreamLocation { host: None, path: file.to_owned(), query: None })?
-        .version
-}
-
-/// Normalizes a Python project name (PEP 503). An invalid name is returned unchanged.
-pub(super) fn normalize_name(name: &str) -> String {
-    find_preset("pypi")
-        .and_then(|kind| kind.repository_named(name))
-        .unwrap_or_else(|| name.to_owned())
-}
-
 /// Fails if a lock has more than [`MAX_PACKAGES`] packages.
-pub(super) fn check_count(package_count: usize) -> Result<(), String> {
+pub(crate) fn check_count(package_count: usize) -> Result<(), String> {
     if package_count > MAX_PACKAGES {
         return Err(format!("it has more than {MAX_PACKAGES} packages; split it"));
     }

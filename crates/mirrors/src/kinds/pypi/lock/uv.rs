@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Deserialize;
 
-use super::machine::TargetMachine;
 use super::marker::may_match;
-use super::package::{LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets};
-use super::toml_parts::for_each_part;
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{
+    LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets,
+};
+use crate::preset::locks::toml_parts::for_each_part;
 
 /// Where a package comes from, such as `registry = URL` or `editable = PATH`.
 type Source = BTreeMap<String, String>;
@@ -61,7 +63,7 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut file = UvLock::default();
     for_each_part(text, |part: UvLock| {
         if let Some(version) = part.version.filter(|version| *version != 1) {

@@ -1,18 +1,17 @@
 //! Reads pip's requirements files, as `pip freeze`, `pip-compile` and `uv export` write them.
 use std::path::{Path, PathBuf};
 
-use super::machine::TargetMachine;
 use super::marker::matching_machines;
-use super::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, index_url};
 use super::pip_options::{FormatControl, expand_option};
-use super::text::{MAX_FILE_BYTES, normalize_newlines};
-use super::unread::format_parse_error;
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, index_url};
+use crate::preset::locks::text::{MAX_FILE_BYTES, format_parse_error, normalize_newlines};
 
 /// Maximum number of requirements files, counting those included with `-r`.
 const MAX_FILES: usize = 100;
 const MAX_INDEXES: usize = 32;
 
-pub(super) fn read(
+pub(crate) fn read(
     path: &Path,
     text: &str,
     machines: &[TargetMachine],

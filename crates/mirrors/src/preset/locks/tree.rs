@@ -9,7 +9,7 @@ const MAX_ANCHORS: usize = 100_000;
 
 /// A callback invoked after each parsed value, with the value's key path and text. List items share the list's key path. The text is empty
 /// for lists, tables, aliases, and JSON's `false` and `null`.
-pub(super) type ValueVisitor<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
+pub(crate) type ValueVisitor<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
 
 /// The role that the next YAML event has in the enclosing collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ enum YamlEventRole {
 }
 
 /// Calls `visit` for each value in every YAML document in `text`.
-pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
+pub(crate) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
     let mut keys = Vec::new();
     let mut collection_stack = Vec::new();
     for parsed in Parser::new_from_str(text) {
@@ -63,7 +63,7 @@ pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), Strin
     Ok(())
 }
 
-pub(super) fn walk_json(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
+pub(crate) fn walk_json(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
     let mut walker = JsonWalker { keys: Vec::new(), visit, visit_error: None };
     let mut parser = serde_json::Deserializer::from_str(text);
     let result = parser.deserialize_any(&mut walker).and_then(|()| parser.end());

@@ -4,12 +4,12 @@ use std::mem::take;
 use data_encoding::{BASE64, HEXLOWER};
 use percent_encoding::percent_decode_str;
 
-use super::machine::TargetMachine;
-use super::npm_entry::{NpmEntry, split_name};
-use super::package::ParsedLockFile;
-use super::tree::walk_yaml;
+use super::entry::{NpmEntry, split_name};
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::ParsedLockFile;
+use crate::preset::locks::tree::walk_yaml;
 
-pub(super) fn read_classic(
+pub(crate) fn read_classic(
     text: &str,
     machines: &[TargetMachine],
 ) -> Result<ParsedLockFile, String> {
@@ -67,7 +67,7 @@ fn unquote(text: &str) -> &str {
     text.trim().trim_matches('"')
 }
 
-pub(super) fn read_berry(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(crate) fn read_berry(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     let mut entry = NpmEntry::default();
     let mut resolution = String::new();

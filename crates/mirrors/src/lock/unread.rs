@@ -1,7 +1,6 @@
-//! Explains why a lock file cannot be read: its format is unsupported, or it contains stray text such as merge conflict markers.
-use std::path::Path;
+//! Names the format of a file that no reader takes, and says what to do instead.
 
-use super::text::content_lines;
+use crate::preset::locks::text::{content_lines, is_json};
 
 const GIVE_LOCK_ADVICE: &str = "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml or yarn.lock";
 const MAKE_NPM_LOCK_ADVICE: &str = "make a lock with `npm install --package-lock-only`";
@@ -83,8 +82,7 @@ pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static s
         .split(|character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character))
         .next()?;
     let rest = first_line.strip_prefix(key)?;
-    let is_kind =
-        straightway_mirrors::find_preset(key).is_some() || key.eq_ignore_ascii_case("ollama");
+    let is_kind = crate::kinds::find_preset(key).is_some() || key.eq_ignore_ascii_case("ollama");
     let name = if first_line.contains(" h1:") {
         return Some(("go.sum", USE_CLIENT_ADVICE));
     } else if first_line.starts_with('<') {
@@ -103,44 +101,7 @@ pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static s
     Some((name, GIVE_LOCK_ADVICE))
 }
 
-/// Whether `text` starts with a JSON object, ignoring leading comments.
-pub(super) fn is_json(text: &str) -> bool {
-    let mut lines = content_lines(text);
-    lines
-        .find(|line| !is_comment(line) && !line.starts_with('*'))
-        .is_some_and(|line| line.starts_with('{'))
-}
-
 pub(super) fn unsupported_message(text: &str) -> String {
     let (name, advice) = detect_unsupported(text).unwrap_or(("no lock", GIVE_LOCK_ADVICE));
     format!("it looks like {name}, and this format is not read; {advice}")
-}
-
-/// Formats the error message for a lock file that failed to parse.
-pub(super) fn format_parse_error(path: &Path, text: &str, parser_error: String) -> String {
-    format!("{}: {}", path.display(), diagnose_stray_text(text).unwrap_or(parser_error))
-}
-
-/// Looks for terminal colour codes, Markdown fences or merge conflict markers in a file that failed to parse. Returns a message about the
-/// first match, which is more helpful than the parser's error.
-fn diagnose_stray_text(text: &str) -> Option<String> {
-    let is_json = is_json(text);
-    (1_usize..).zip(text.lines().map(str::trim_start)).find_map(|(line_number, line)| {
-        let message = if line.contains('\u{1b}') {
-            "it has a terminal's colour codes; write the file again with NO_COLOR=1"
-        } else if line.starts_with("```") || line.starts_with("~~~") {
-            "it is a Markdown fence; take out the fences and any text around them"
-        } else if line.starts_with("<<<<<<<") {
-            "it begins a merge conflict; resolve that, or make the lock again"
-        } else if is_json && is_comment(line) && text.contains("\"lockfileVersion\"") {
-            "it is a comment, which JSON does not allow; take it out"
-        } else {
-            return None;
-        };
-        Some(format!("line {line_number}: {message}"))
-    })
-}
-
-fn is_comment(line: &str) -> bool {
-    line.starts_with("//") || line.starts_with("/*")
 }

@@ -1,11 +1,11 @@
 //! Reads `package-lock.json`. Version 1 has a tree of `dependencies`, versions 3 and 4 a table of `packages`, and version 2 both.
 use std::mem::take;
 
-use super::machine::TargetMachine;
-use super::npm_entry::NpmEntry;
-use super::npm_optional::OptionalDependencies;
-use super::package::ParsedLockFile;
-use super::tree::walk_json;
+use super::entry::NpmEntry;
+use super::optional::OptionalDependencies;
+use crate::preset::locks::machine::TargetMachine;
+use crate::preset::locks::package::ParsedLockFile;
+use crate::preset::locks::tree::walk_json;
 
 /// A folder in `node_modules`.
 #[derive(Default)]
@@ -16,7 +16,7 @@ struct PackageFolder {
     is_optional: bool,
 }
 
-pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     let mut folder = PackageFolder::default();
     let mut optional_deps = OptionalDependencies::default();
