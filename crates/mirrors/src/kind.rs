@@ -97,7 +97,7 @@ impl NameSyntax {
     }
 }
 
-fn list(items: impl Iterator<Item = String>, conjunction: &str) -> String {
+pub(crate) fn list(items: impl Iterator<Item = String>, conjunction: &str) -> String {
     let mut items: Vec<_> = items.collect();
     let last = items.pop().unwrap_or_default();
     format!("{} {conjunction} {last}", items.join(", "))

@@ -278,8 +278,10 @@ mod tests {
             if has_hashes { format!("--hash=sha256:{}", "0".repeat(64)) } else { String::new() };
         let text = format!("{}\na==1 {hash}", options.replace("-x", "--extra-index-url"));
         let machines = [TargetMachine::new("linux", "amd64", None, None).unwrap()];
-        let lock = LockFormat::Requirements
-            .read(Path::new("lock"), &text, &machines, &|_| Ok(String::new()));
+        let lock =
+            LockFormat::of(&text)
+                .unwrap()
+                .read(Path::new("lock"), &text, &machines, &|_| Ok(String::new()));
         let package = &lock.unwrap().packages[0];
         let locations = package.indexes.iter().filter(|url| !url.is_empty()).map(|url| {
             let mut location = IndexLocation::default();

@@ -2,72 +2,32 @@
 use std::path::Path;
 
 use super::unread;
-use crate::kinds::npm::lock::{package_lock, pnpm, yarn};
-use crate::kinds::pypi::lock::{poetry, pylock, requirements, uv};
+use crate::kind::list;
+use crate::kinds::PRESETS;
+use crate::preset::PackageKind;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::ParsedLockFile;
-use crate::preset::locks::text::{content_lines, format_parse_error, is_json, normalize_newlines};
+use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::text::{content_lines, format_parse_error, normalize_newlines};
 
-/// A kind of lock file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LockFormat {
-    /// pip's `requirements.txt`.
-    Requirements,
-    /// `uv.lock`.
-    Uv,
-    /// `pylock.toml` (PEP 751).
-    PyLock,
-    /// `package-lock.json` or `npm-shrinkwrap.json`.
-    Npm,
-    /// `poetry.lock`.
-    Poetry,
-    /// `pnpm-lock.yaml`.
-    Pnpm,
-    /// The `yarn.lock` of Yarn 1.
-    YarnClassic,
-    /// The `yarn.lock` of Yarn 2 and later.
-    YarnBerry,
-    /// A lock file or project file in a format that cannot be read.
-    Unsupported,
+/// The format of a lock file or project file.
+#[derive(Clone, Copy)]
+pub struct LockFormat {
+    /// `None` for a format that cannot be read.
+    reader: Option<&'static dyn LockReader>,
 }
 
 impl LockFormat {
     /// Detects the format of `text`. Returns `None` if the text is empty or is a plain list of paths and artifact names.
     pub fn of(text: &str) -> Option<Self> {
-        let first_line = content_lines(text).next()?;
-        let has_key = |key: &str, separator| {
-            text.contains(key) && content_lines(text).any(|line| assigns_key(line, key, separator))
-        };
-        let has_before_tables = |key: &str| {
-            let mut head = content_lines(text).take_while(|line| !line.starts_with('['));
-            text.contains(key) && head.any(|line| assigns_key(line, key, '='))
-        };
-        Some(if is_json(text) {
-            if is_npm_lock(text) { Self::Npm } else { Self::Unsupported }
-        } else if has_before_tables("lock-version") {
-            Self::PyLock
-        } else if has_before_tables("version") && has_key("requires-python", '=') {
-            Self::Uv
-        } else if has_key("python-versions", '=')
-            || has_key("content-hash", '=')
-            || has_key("lock-version", '=')
-        {
-            Self::Poetry
-        } else if has_key("lockfileVersion", ':') {
-            Self::Pnpm
-        } else if has_key("__metadata", ':') {
-            Self::YarnBerry
-        } else if first_line.ends_with(':')
-            && (has_key("version", '"') || text.contains("# yarn lockfile v1"))
-        {
-            Self::YarnClassic
-        } else if unread::detect_unsupported(text).is_some() {
-            Self::Unsupported
+        let reader = readers().find(|reader| reader.recognizes(text));
+        if reader.is_some() || unread::detect_unsupported(text).is_some() {
+            Some(Self { reader })
         } else if is_name_list(text) {
-            return None;
+            None
         } else {
-            Self::Requirements
-        })
+            Some(Self { reader: readers().find(|reader| reader.is_fallback_for(text)) })
+        }
     }
 
     /// Parses `text`, the content of the lock file at `path`. `load` reads any included file.
@@ -82,40 +42,21 @@ impl LockFormat {
         load: &dyn Fn(&Path) -> Result<String, String>,
     ) -> Result<ParsedLockFile, String> {
         let text = &*normalize_newlines(text);
-        let lock = match self {
-            Self::Requirements => {
-                return requirements::read(path, text, machines, load)
-                    .map(ParsedLockFile::with_digest);
-            }
-            Self::Uv => uv::read(text, machines),
-            Self::PyLock => pylock::read(text, machines),
-            Self::Poetry => poetry::read(text, machines),
-            Self::Npm => package_lock::read(text, machines),
-            Self::Pnpm => pnpm::read(text, machines),
-            Self::YarnClassic => yarn::read_classic(text, machines),
-            Self::YarnBerry => yarn::read_berry(text, machines),
-            Self::Unsupported => Err(unread::unsupported_message(text)),
+        let Some(reader) = self.reader else {
+            let formats = list(readers().map(|reader| reader.name().to_owned()), "or");
+            return Err(format_parse_error(
+                path,
+                text,
+                unread::unsupported_message(text, &formats),
+            ));
         };
-        lock.map(ParsedLockFile::with_digest)
-            .map_err(|reason| format_parse_error(path, text, reason))
+        reader.read(&LockFile { path, text, machines, load }).map(ParsedLockFile::with_digest)
     }
 }
 
-/// Whether `line` assigns a value to `key` with `separator`, as in `version = 1`. False for the requirement `version==1`.
-fn assigns_key(line: &str, key: &str, separator: char) -> bool {
-    let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
-    let value = rest
-        .and_then(|rest| rest.trim_start_matches(['"', '\'']).trim_start().strip_prefix(separator));
-    value.is_some_and(|value| !value.starts_with('='))
-}
-
-/// Whether `json` is an npm lock file. It must contain `lockfileVersion`, but the lock files of Bun and vlt have that field too. They are
-/// recognized by their first nested object, which is named `workspaces`, `options` or `nodes`.
-fn is_npm_lock(json: &str) -> bool {
-    let head = json.split('{').nth(1).unwrap_or_default();
-    let first_table = head.rsplit('"').nth(1);
-    json.contains("\"lockfileVersion\"")
-        && !matches!(first_table, Some("workspaces" | "options" | "nodes"))
+fn readers() -> impl Iterator<Item = &'static dyn LockReader> {
+    let kinds = PRESETS.into_iter().filter_map(|preset| preset.family().package());
+    kinds.flat_map(PackageKind::locks).copied()
 }
 
 /// Whether `text` is a plain list of paths and artifact names rather than a pip requirements file. Absolute paths and URLs are valid in

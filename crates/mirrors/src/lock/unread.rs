@@ -2,7 +2,8 @@
 
 use crate::preset::locks::text::{content_lines, is_json};
 
-const GIVE_LOCK_ADVICE: &str = "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml or yarn.lock";
+/// [`unsupported_message`] fills in the names of the formats that are read.
+const GIVE_LOCK_ADVICE: &str = "give FORMATS";
 const MAKE_NPM_LOCK_ADVICE: &str = "make a lock with `npm install --package-lock-only`";
 const USE_CLIENT_ADVICE: &str = "install once through the node, which then has the files";
 
@@ -101,7 +102,8 @@ pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static s
     Some((name, GIVE_LOCK_ADVICE))
 }
 
-pub(super) fn unsupported_message(text: &str) -> String {
+pub(super) fn unsupported_message(text: &str, formats: &str) -> String {
     let (name, advice) = detect_unsupported(text).unwrap_or(("no lock", GIVE_LOCK_ADVICE));
+    let advice = advice.replace("FORMATS", formats);
     format!("it looks like {name}, and this format is not read; {advice}")
 }

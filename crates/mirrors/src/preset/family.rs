@@ -1,5 +1,6 @@
 //! [`Family`] and [`PackageKind`]: all that shared code may know about the kind of a mirror.
 use super::Preset;
+use super::locks::reader::LockReader;
 use crate::install_item::InstallItem;
 use crate::kind::RecordKind;
 use crate::releases::{IndexPath, IndexReader, Search};
@@ -42,6 +43,11 @@ pub trait PackageKind: Preset {
     /// How the node follows an install, in order to fetch ahead of it.
     fn installs(&self) -> Option<&'static dyn InstallRules> {
         None
+    }
+
+    /// The formats of lock files that this kind's tools write.
+    fn locks(&self) -> &'static [&'static dyn LockReader] {
+        &[]
     }
 }
 

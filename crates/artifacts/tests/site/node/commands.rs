@@ -271,7 +271,7 @@ impl Node {
                 let text = json!({ "lockfileVersion": 3, "packages": packages }).to_string();
                 let machines = Platform::machines(&[], &[])?;
                 let no_includes = |_: &Path| Err(String::new());
-                let lock = LockFormat::Npm.read(
+                let lock = LockFormat::of(&text).ok_or("no lock")?.read(
                     Path::new("package-lock.json"),
                     &text,
                     &machines,

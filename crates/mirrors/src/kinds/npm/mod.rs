@@ -1,7 +1,7 @@
 //! npm: one document for each package, which lists its versions and their tarballs.
 pub(crate) mod audit;
 pub(crate) mod install_plan;
-pub(crate) mod lock;
+mod lock;
 pub(crate) mod paths;
 pub(crate) mod preset;
 pub(crate) mod record;

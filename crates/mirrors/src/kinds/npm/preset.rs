@@ -1,12 +1,14 @@
 //! npm registries.
 use http::Response;
 
+use super::lock;
 use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
 use super::table::{document_reader, search_tarball};
 use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::document::Rewrite;
 use crate::path::{file_name, percent_decode};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
     no_store_response,
@@ -59,6 +61,10 @@ impl PackageKind for Npm {
 
     fn installs(&self) -> Option<&'static dyn InstallRules> {
         Some(&Self)
+    }
+
+    fn locks(&self) -> &'static [&'static dyn LockReader] {
+        lock::READERS
     }
 }
 

@@ -1,7 +1,7 @@
 //! Python: one page for each project, in HTML or JSON, which lists the files of all its releases.
 mod head;
 pub(crate) mod link;
-pub(crate) mod lock;
+mod lock;
 pub(crate) mod names;
 pub(crate) mod preset;
 pub(crate) mod record;

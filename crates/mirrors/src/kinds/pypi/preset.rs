@@ -2,6 +2,7 @@
 use http::{Response, StatusCode};
 
 use super::link::without_query;
+use super::lock;
 use super::names::{
     METADATA_SUFFIX, candidate_projects, is_archive, normalize_name, parse_archive_name,
 };
@@ -10,6 +11,7 @@ use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_au
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::path::{file_name, parent, percent_decode, with_trailing_slash};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
     plain_version,
@@ -55,6 +57,10 @@ impl PackageKind for PyPi {
 
     fn stored_kind(&self) -> Option<RecordKind> {
         Some(RecordKind::PyPi)
+    }
+
+    fn locks(&self) -> &'static [&'static dyn LockReader] {
+        lock::READERS
     }
 }
 

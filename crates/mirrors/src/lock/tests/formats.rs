@@ -122,6 +122,10 @@ fn another_format_is_named() {
     assert_refused("version = 4\n[[package]]\nsource = \"registry+x\"", "Cargo.lock");
     assert_refused("version: 6\nenvironments:\npackages:", "pixi.lock");
     assert_refused("name: app\ndependencies:\n- pip:\n  - a==1", "environment.yml");
+    assert_refused(
+        "[package]",
+        "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml or yarn.lock",
+    );
     assert_refused("services:\n  web: {}", "YAML");
     assert_refused("<a href='http://login.example'>", "HTML");
     for list in ["pypi:\nnpm:", "http://node/a?b==\n/c", "/a\nmistyped"] {

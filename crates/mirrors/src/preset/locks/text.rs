@@ -21,6 +21,27 @@ pub(crate) fn content_lines(text: &str) -> impl Iterator<Item = &str> {
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
+/// Whether a line of `text`, which is no JSON, assigns a value to `key` with `separator`.
+pub(crate) fn has_key(text: &str, key: &str, separator: char) -> bool {
+    text.contains(key)
+        && !is_json(text)
+        && content_lines(text).any(|line| assigns_key(line, key, separator))
+}
+
+/// Whether `text` assigns a value to `key` before the first table of TOML.
+pub(crate) fn has_key_before_tables(text: &str, key: &str) -> bool {
+    let mut head = content_lines(text).take_while(|line| !line.starts_with('['));
+    text.contains(key) && !is_json(text) && head.any(|line| assigns_key(line, key, '='))
+}
+
+/// Whether `line` assigns a value to `key` with `separator`, as in `version = 1`. False for the requirement `version==1`.
+fn assigns_key(line: &str, key: &str, separator: char) -> bool {
+    let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
+    let value = rest
+        .and_then(|rest| rest.trim_start_matches(['"', '\'']).trim_start().strip_prefix(separator));
+    value.is_some_and(|value| !value.starts_with('='))
+}
+
 /// Whether `text` starts with a JSON object, ignoring leading comments.
 pub(crate) fn is_json(text: &str) -> bool {
     let mut lines = content_lines(text);

@@ -1,8 +1,13 @@
 //! The lock files of npm, pnpm and Yarn.
 mod entry;
 mod optional;
-pub(crate) mod package_lock;
-pub(crate) mod pnpm;
+mod package_lock;
+mod pnpm;
 #[cfg(test)]
 mod tests;
-pub(crate) mod yarn;
+mod yarn;
+
+use crate::preset::locks::reader::LockReader;
+
+pub(super) const READERS: &[&dyn LockReader] =
+    &[&package_lock::PackageLockReader, &pnpm::PnpmReader, &yarn::YarnReader];

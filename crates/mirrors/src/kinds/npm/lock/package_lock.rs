@@ -5,6 +5,8 @@ use super::entry::NpmEntry;
 use super::optional::OptionalDependencies;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::ParsedLockFile;
+use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::text::is_json;
 use crate::preset::locks::tree::walk_json;
 
 /// A folder in `node_modules`.
@@ -16,7 +18,32 @@ struct PackageFolder {
     is_optional: bool,
 }
 
-pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(super) struct PackageLockReader;
+
+impl LockReader for PackageLockReader {
+    fn name(&self) -> &'static str {
+        "package-lock.json"
+    }
+
+    fn recognizes(&self, text: &str) -> bool {
+        is_json(text) && is_npm_lock(text)
+    }
+
+    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
+        file.parse_with(read)
+    }
+}
+
+/// Whether `json` is an npm lock file. It must contain `lockfileVersion`, but the lock files of Bun and vlt have that field too. They are
+/// recognized by their first nested object, which is named `workspaces`, `options` or `nodes`.
+fn is_npm_lock(json: &str) -> bool {
+    let head = json.split('{').nth(1).unwrap_or_default();
+    let first_table = head.rsplit('"').nth(1);
+    json.contains("\"lockfileVersion\"")
+        && !matches!(first_table, Some("workspaces" | "options" | "nodes"))
+}
+
+fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     let mut folder = PackageFolder::default();
     let mut optional_deps = OptionalDependencies::default();

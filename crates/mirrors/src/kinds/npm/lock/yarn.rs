@@ -7,12 +7,37 @@ use percent_encoding::percent_decode_str;
 use super::entry::{NpmEntry, split_name};
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::ParsedLockFile;
+use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::text::{content_lines, has_key, is_json};
 use crate::preset::locks::tree::walk_yaml;
 
-pub(crate) fn read_classic(
-    text: &str,
-    machines: &[TargetMachine],
-) -> Result<ParsedLockFile, String> {
+pub(super) struct YarnReader;
+
+impl LockReader for YarnReader {
+    fn name(&self) -> &'static str {
+        "yarn.lock"
+    }
+
+    fn recognizes(&self, text: &str) -> bool {
+        is_berry(text) || is_classic(text)
+    }
+
+    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
+        file.parse_with(if is_berry(file.text) { read_berry } else { read_classic })
+    }
+}
+
+fn is_berry(text: &str) -> bool {
+    has_key(text, "__metadata", ':')
+}
+
+fn is_classic(text: &str) -> bool {
+    content_lines(text).next().is_some_and(|first_line| first_line.ends_with(':'))
+        && !is_json(text)
+        && (has_key(text, "version", '"') || text.contains("# yarn lockfile v1"))
+}
+
+fn read_classic(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     let indent = |line: &str| line.len() - line.trim_start().len();
     let is_blank = |line: &str| line.trim().is_empty() || line.trim().starts_with('#');
@@ -67,7 +92,7 @@ fn unquote(text: &str) -> &str {
     text.trim().trim_matches('"')
 }
 
-pub(crate) fn read_berry(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+fn read_berry(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
     let mut entry = NpmEntry::default();
     let mut resolution = String::new();

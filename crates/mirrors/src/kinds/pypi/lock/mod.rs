@@ -2,9 +2,19 @@
 mod marker;
 mod names;
 mod pip_options;
-pub(crate) mod poetry;
-pub(crate) mod pylock;
-pub(crate) mod requirements;
+mod poetry;
+mod pylock;
+mod requirements;
 #[cfg(test)]
 mod tests;
-pub(crate) mod uv;
+mod uv;
+
+use crate::preset::locks::reader::LockReader;
+
+/// Poetry's reader comes after that of `pylock.toml`, because both formats have the key `lock-version`.
+pub(super) const READERS: &[&dyn LockReader] = &[
+    &requirements::RequirementsReader,
+    &uv::UvReader,
+    &pylock::PylockReader,
+    &poetry::PoetryReader,
+];

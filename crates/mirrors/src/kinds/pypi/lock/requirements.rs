@@ -5,26 +5,42 @@ use super::marker::matching_machines;
 use super::pip_options::{FormatControl, expand_option};
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, index_url};
+use crate::preset::locks::reader::{LockFile, LockReader};
 use crate::preset::locks::text::{MAX_FILE_BYTES, format_parse_error, normalize_newlines};
 
 /// Maximum number of requirements files, counting those included with `-r`.
 const MAX_FILES: usize = 100;
 const MAX_INDEXES: usize = 32;
 
-pub(crate) fn read(
-    path: &Path,
-    text: &str,
-    machines: &[TargetMachine],
-    load: &dyn Fn(&Path) -> Result<String, String>,
-) -> Result<ParsedLockFile, String> {
-    let mut reader = RequirementsReader {
+pub(super) struct RequirementsReader;
+
+impl LockReader for RequirementsReader {
+    fn name(&self) -> &'static str {
+        "requirements with exact versions"
+    }
+
+    fn recognizes(&self, _text: &str) -> bool {
+        false
+    }
+
+    fn is_fallback_for(&self, _text: &str) -> bool {
+        true
+    }
+
+    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
+        read(file)
+    }
+}
+
+fn read(&LockFile { path, text, machines, load }: &LockFile<'_>) -> Result<ParsedLockFile, String> {
+    let mut parser = RequirementsParser {
         machines,
         files: vec![path.to_owned()],
-        ..RequirementsReader::default()
+        ..RequirementsParser::default()
     };
-    reader.read_file(path, text, load)?;
+    parser.read_file(path, text, load)?;
     // Apply the index and format options last, because they affect the packages of all files, wherever they appear.
-    let RequirementsReader { mut lock, index, mut extra_indexes, formats, .. } = reader;
+    let RequirementsParser { mut lock, index, mut extra_indexes, formats, .. } = parser;
     extra_indexes.push(index);
     let index_bytes: usize = extra_indexes.iter().map(|url| size_of::<String>() + url.len()).sum();
     if index_bytes.saturating_mul(lock.packages.len()) > MAX_FILE_BYTES {
@@ -41,7 +57,7 @@ pub(crate) fn read(
 }
 
 #[derive(Default)]
-struct RequirementsReader<'a> {
+struct RequirementsParser<'a> {
     machines: &'a [TargetMachine],
     lock: ParsedLockFile,
     files: Vec<PathBuf>,
@@ -52,7 +68,7 @@ struct RequirementsReader<'a> {
     bytes_read: usize,
 }
 
-impl RequirementsReader<'_> {
+impl RequirementsParser<'_> {
     fn read_file(
         &mut self,
         path: &Path,

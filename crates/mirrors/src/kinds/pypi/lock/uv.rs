@@ -9,6 +9,8 @@ use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets,
 };
+use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::text::{has_key, has_key_before_tables};
 use crate::preset::locks::toml_parts::for_each_part;
 
 /// Where a package comes from, such as `registry = URL` or `editable = PATH`.
@@ -63,7 +65,25 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(crate) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+pub(super) struct UvReader;
+
+impl LockReader for UvReader {
+    fn name(&self) -> &'static str {
+        "uv.lock"
+    }
+
+    fn recognizes(&self, text: &str) -> bool {
+        has_key_before_tables(text, "version")
+            && has_key(text, "requires-python", '=')
+            && !has_key_before_tables(text, "lock-version")
+    }
+
+    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
+        file.parse_with(read)
+    }
+}
+
+fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut file = UvLock::default();
     for_each_part(text, |part: UvLock| {
         if let Some(version) = part.version.filter(|version| *version != 1) {
