@@ -47,7 +47,7 @@ pub fn main_mirror<'a>(
 
 /// The path at which the mirror at `mirror_path` lists its packages.
 pub(crate) fn default_index(kind: &dyn Preset, mirror_path: &str) -> String {
-    format!("{mirror_path}{}", if is_python(kind) { "simple/" } else { "" })
+    format!("{mirror_path}{}", kind.family().index_folder().unwrap_or_default())
 }
 
 /// Whether `path` cannot select a host, which `/-/` does at a mirror.
@@ -172,7 +172,8 @@ impl<'a> IndexLocator<'a> {
             return IndexLocation::default();
         };
         // An offline mirror may have no origin to compare, so the URL's last folder has to do, as in `/pytorch/cu128/`.
-        let folder = url_path.split_inclusive('/').skip(1).last().filter(|_| is_python(kind));
+        let folder =
+            url_path.split_inclusive('/').skip(1).last().filter(|_| has_index_folders(kind));
         let others = mirrors_of(self.routes, kind)
             .filter(|route| is_offline(route) && !Arc::ptr_eq(route, main))
             .flat_map(|route| {
@@ -207,10 +208,10 @@ fn normalize_authority(authority: &str) -> String {
     without_port.unwrap_or(authority).to_ascii_lowercase()
 }
 
-/// The index at `rest` below a mirror. A mirror of npm has one registry, whose tarballs may be on other hosts.
+/// The index at `rest` below a mirror. A mirror without folders of indexes is one registry, whose files may be on other hosts.
 fn below<'a>(kind: &dyn Preset, route: &'a Arc<Route>, rest: &str) -> Option<RoutedPath<'a>> {
     let mirror_path = &route.settings.path;
-    if is_python(kind) {
+    if has_index_folders(kind) {
         let is_plain = selects_no_host(&format!("/{rest}"))
             && !rest.split('/').any(|segment| matches!(segment, "." | ".."));
         is_plain.then(|| (route, format!("{mirror_path}{rest}")))
@@ -227,8 +228,9 @@ fn is_mirror_of(route: &Route, kind: &dyn Preset) -> bool {
     route.family() == Some(kind.family())
 }
 
-fn is_python(kind: &dyn Preset) -> bool {
-    kind.about().name == "pypi"
+/// Whether a mirror of `kind` may have an index in each of its folders.
+pub(crate) fn has_index_folders(kind: &dyn Preset) -> bool {
+    kind.family().index_folder().is_some()
 }
 
 #[cfg(test)]

@@ -2,4 +2,4 @@
 mod locator;
 
 pub use self::locator::{IndexLocator, main_mirror};
-pub(crate) use self::locator::{default_index, selects_no_host};
+pub(crate) use self::locator::{default_index, has_index_folders, selects_no_host};

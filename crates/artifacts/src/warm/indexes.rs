@@ -10,14 +10,15 @@ use straightway_mirrors::{ArtifactName, Preset};
 
 use super::error::WarmError;
 use super::requests::WarmClient;
-use crate::lock::{default_index, selects_no_host};
+use crate::lock::{default_index, has_index_folders, selects_no_host};
 
 /// What a run knows about the indexes of its packages.
 #[derive(Default)]
 pub(super) struct IndexPlan {
-    /// The paths of `--index` that are no mirrors of npm.
-    python_indexes: Vec<String>,
-    npm_registries: Vec<String>,
+    /// The paths of `--index` that are mirrors with one registry, by the name of their kind.
+    named_registries: HashMap<&'static str, Vec<String>>,
+    /// The other paths of `--index`, which count for the kinds whose mirrors have folders of indexes.
+    named_folders: Vec<String>,
     /// By the name of the kind and by URL.
     locations: HashMap<(&'static str, String), IndexLocation>,
     /// By the lock's URL, and by whether the packages have hashes.
@@ -55,16 +56,24 @@ impl IndexPlan {
         mirror_paths: &HashMap<&'static str, String>,
     ) -> Result<Self, WarmError> {
         let mut plan = Self::default();
-        let npm_kind = packages.iter().find(|package| !package.is_python());
-        for path in named_paths {
-            let mut is_npm = false;
-            if let Some((package, url)) = npm_kind.zip(requests.0.url_of(path)) {
-                let location =
-                    requests.locate_index(package.name.kind, path, &url.to_string()).await?;
-                is_npm = location.is_some_and(|location| location.is_mirror && !location.is_guess);
+        let kinds = packages.iter().map(|package| package.name.kind);
+        let registry_kinds: BTreeMap<_, _> = kinds
+            .filter(|kind| !has_index_folders(*kind))
+            .map(|kind| (kind.about().name, kind))
+            .collect();
+        'paths: for path in named_paths {
+            for (name, kind) in &registry_kinds {
+                if let Some(url) = requests.0.url_of(path)
+                    && let Some(location) =
+                        requests.locate_index(*kind, path, &url.to_string()).await?
+                    && location.is_mirror
+                    && !location.is_guess
+                {
+                    plan.named_registries.entry(name).or_default().push(path.clone());
+                    continue 'paths;
+                }
             }
-            let paths = if is_npm { &mut plan.npm_registries } else { &mut plan.python_indexes };
-            paths.push(path.clone());
+            plan.named_folders.push(path.clone());
         }
         for package in packages {
             let kind = package.name.kind;
@@ -90,8 +99,11 @@ impl IndexPlan {
         package: Option<&'a LockedPackage>,
     ) -> IndexChoice<'a> {
         let main_path = default_index(kind, mirror_path);
-        let is_python = kind.about().name == "pypi";
-        let named_paths = if is_python { &self.python_indexes } else { &self.npm_registries };
+        let named_paths = if has_index_folders(kind) {
+            &self.named_folders
+        } else {
+            self.named_registries.get(kind.about().name).map_or(&[][..], Vec::as_slice)
+        };
         let named = || named_paths.iter().map(|path| Candidate::new(path, None));
         let mut choice = IndexChoice::default();
         let Some(package) = package else {
@@ -129,8 +141,8 @@ impl IndexPlan {
             first_unknown.get_or_insert(&**url);
             // The main index waits for the lock's other indexes, so that it learns no name that one of them has.
             let is_last = position + 1 == package.indexes.len();
-            let may_use_main = package.has_hashes()
-                || package.indexes.len() == 1 && has_public_path(url, is_python);
+            let may_use_main =
+                package.has_hashes() || package.indexes.len() == 1 && has_public_path(url, kind);
             let main = (may_use_main && is_last).then_some(&main_path);
             let guesses = location.path.iter().chain(&location.offline_paths).chain(main);
             let mut candidates: Vec<_> =
@@ -248,8 +260,9 @@ async fn locate(
 }
 
 /// Whether `url` has the path of the public service, which the main mirror may get through another proxy.
-fn has_public_path(url: &str, is_python: bool) -> bool {
-    let public_path = if is_python { "/simple" } else { "" };
+fn has_public_path(url: &str, kind: &dyn Preset) -> bool {
+    let public_path = default_index(kind, "/");
+    let public_path = public_path.trim_end_matches('/');
     url.parse::<Uri>()
         .is_ok_and(|url| url.host().is_some() && url.path().trim_end_matches('/') == public_path)
 }
@@ -297,7 +310,7 @@ mod tests {
             (("pypi", url.clone()), location)
         });
         let plan = IndexPlan {
-            python_indexes: named_paths.split_whitespace().map(str::to_owned).collect(),
+            named_folders: named_paths.split_whitespace().map(str::to_owned).collect(),
             locations: locations.collect(),
             ..IndexPlan::default()
         };

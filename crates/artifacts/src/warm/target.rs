@@ -9,6 +9,7 @@ use straightway_mirrors::{ArtifactName, Family, NameError};
 
 use super::error::display_path;
 use super::transport::Transport;
+use crate::lock::has_index_folders;
 
 /// Characters to percent-encode in a request target. `%` is excluded, because URLs from the user are already encoded.
 const URL_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
@@ -63,9 +64,22 @@ impl WarmTarget {
         }
     }
 
-    /// Whether the target comes from a Python index.
-    pub fn is_python(&self) -> bool {
-        self.name().is_some_and(|name| name.kind.about().name == RecordKind::PyPi.name())
+    /// Whether the target is a model or a package among whose files `--include` and `--exclude` choose.
+    pub fn has_file_choice(&self) -> bool {
+        match self.name().map(|name| name.kind.family()) {
+            Some(Family::Hub) => true,
+            Some(Family::Package(kind)) => kind.builds().is_some(),
+            Some(Family::Image) | None => false,
+        }
+    }
+
+    /// Whether `--index` applies to the target.
+    pub fn has_index_choice(&self) -> bool {
+        match self {
+            Self::Locked(_) => true,
+            Self::Package(name) => has_index_folders(name.kind),
+            Self::Path(_) | Self::Model(_) | Self::Image(_) => false,
+        }
     }
 
     /// The name of the artifact, or `None` for a path.

@@ -15,9 +15,8 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use straightway_ledger::TagChanges;
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::lock::WheelGap;
-use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::explain::CheckReport;
 
 use self::item::WarmItem;
@@ -313,9 +312,7 @@ impl<'a> WarmRun<'a> {
             {
                 return Ok((None, objects, None));
             }
-            let uses_selection = self.targets.iter().any(|state| {
-                matches!(state.target, WarmTarget::Model(_)) || state.target.is_python()
-            });
+            let uses_selection = self.targets.iter().any(|state| state.target.has_file_choice());
             if !options.selection.is_everything() && !uses_selection {
                 let reason =
                     "leads to no bucket, so --include and --exclude have nothing to choose from";
@@ -353,12 +350,10 @@ impl<'a> WarmRun<'a> {
         let Some(kind) = name.kind.record_kind() else {
             return Err(WarmError::unusable(&name.to_string(), "cannot be warmed by its name"));
         };
-        name.version = Some(match kind {
-            RecordKind::HuggingFace => huggingface::list(&mut lister, &name, selection).await?,
-            RecordKind::Docker => docker::list(&mut lister, &mut name).await?,
-            RecordKind::PyPi | RecordKind::Npm => {
-                packages::list(&mut lister, &name, locked_package).await?
-            }
+        name.version = Some(match kind.family() {
+            Family::Hub => huggingface::list(&mut lister, &name, selection).await?,
+            Family::Image => docker::list(&mut lister, &mut name).await?,
+            Family::Package(_) => packages::list(&mut lister, &name, locked_package).await?,
         });
         for warning in &lister.warnings {
             self.observer.warn(&format!("{target} {warning}"));

@@ -12,7 +12,7 @@ pub use crate::preset::locks::gaps::WheelGap;
 pub use crate::preset::locks::location::IndexLocation;
 pub use crate::preset::locks::machine::{PythonVersion, TargetMachine};
 pub use crate::preset::locks::package::{
-    LockedPackage, OfferedFile, ParsedLockFile, describe_index,
+    BuildRules, LockedPackage, OfferedFile, ParsedLockFile, describe_index,
 };
 pub use crate::preset::locks::reader::{LockFile, LockReader};
 pub use crate::preset::locks::text::MAX_FILE_BYTES;

@@ -1,5 +1,6 @@
 //! [`Family`] and [`PackageKind`]: all that shared code may know about the kind of a mirror.
 use super::Preset;
+use super::locks::package::BuildRules;
 use super::locks::reader::LockReader;
 use crate::install_item::InstallItem;
 use crate::kind::RecordKind;
@@ -49,6 +50,16 @@ pub trait PackageKind: Preset {
     fn locks(&self) -> &'static [&'static dyn LockReader] {
         &[]
     }
+
+    /// How installers choose among the files of a version. `None` if there is no choice, for a lock or for `--include`.
+    fn builds(&self) -> Option<&'static dyn BuildRules> {
+        None
+    }
+
+    /// If a mirror may have an index in each of its folders, the usual one, such as `simple/`. `None` if a mirror is one registry.
+    fn index_folder(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 /// Reads the requests with which a client installs packages.
@@ -92,6 +103,11 @@ impl Family {
     /// How the node follows an install, if it can.
     pub fn installs(self) -> Option<&'static dyn InstallRules> {
         self.package()?.installs()
+    }
+
+    /// The usual folder of the index, if a mirror may have several.
+    pub fn index_folder(self) -> Option<&'static str> {
+        self.package()?.index_folder()
     }
 
     /// Whether large files are stored once by digest, as [blobs](crate::StorageForm::Blob) that repositories share.

@@ -11,6 +11,7 @@ use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_au
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::path::{file_name, parent, percent_decode, with_trailing_slash};
+use crate::preset::locks::package::BuildRules;
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
@@ -61,6 +62,14 @@ impl PackageKind for PyPi {
 
     fn locks(&self) -> &'static [&'static dyn LockReader] {
         lock::READERS
+    }
+
+    fn builds(&self) -> Option<&'static dyn BuildRules> {
+        Some(&lock::wheels::Wheels)
+    }
+
+    fn index_folder(&self) -> Option<&'static str> {
+        Some("simple/")
     }
 }
 

@@ -1,48 +1,17 @@
 //! Warnings about target machines for which a package has no compatible wheel. Shared by `warm` and `export`.
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::machine::TargetMachine;
-use super::package::LockedPackage;
-
 /// Maximum number of package names in each list of a warning.
 const MAX_NAMES_IN_WARNING: usize = 20;
 
 /// A Python package that has no compatible wheel for some target machines.
 pub struct WheelGap {
-    package: String,
-    machines: String,
-    has_source: bool,
+    pub(crate) package: String,
+    pub(crate) machines: String,
+    pub(crate) has_source: bool,
     /// If only musl wheels are missing, the `--platform` values that exclude musl, such as `linux/amd64/glibc`. The warning suggests them.
     /// `None` if other wheels are missing too, or if the user asked for musl explicitly.
-    glibc_platforms: Option<Vec<String>>,
-}
-
-impl LockedPackage {
-    /// Finds the target machines that have no compatible wheel among `files`. Returns `None` if all have a wheel, or if this is not a
-    /// Python package.
-    pub fn find_wheel_gap(&self, files: &[&str]) -> Option<WheelGap> {
-        if !self.is_python() {
-            return None;
-        }
-        let lacks_wheel =
-            |machine: &TargetMachine| !files.iter().any(|name| machine.supports_wheel(name));
-        let mut without_wheel = Vec::new();
-        for machine in &self.machines {
-            if lacks_wheel(machine) {
-                without_wheel.push(machine.clone());
-            } else {
-                without_wheel.extend(machine.with_each_libc().into_iter().filter(lacks_wheel));
-            }
-        }
-        let has_source = !self.files_for(without_wheel.first()?, files.iter().copied()).is_empty();
-        let machines =
-            without_wheel.iter().map(TargetMachine::to_string).collect::<Vec<_>>().join(", ");
-        let glibc_platforms = without_wheel
-            .iter()
-            .map(|machine| machine.glibc_platform().filter(|_| !self.machines.contains(machine)))
-            .collect();
-        Some(WheelGap { package: self.name.to_string(), machines, has_source, glibc_platforms })
-    }
+    pub(crate) glibc_platforms: Option<Vec<String>>,
 }
 
 impl WheelGap {

@@ -3,11 +3,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use pep440_rs::Version;
 use percent_encoding::percent_decode_str;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::gaps::WheelGap;
 use super::location::IndexLocation;
 use super::machine::TargetMachine;
 use crate::digest::Digest;
@@ -30,7 +30,7 @@ pub struct ParsedLockFile {
     pub warnings: Vec<String>,
 }
 
-/// One version of a Python or npm package.
+/// One version of a package.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedPackage {
     /// The package's name, with its version.
@@ -64,6 +64,30 @@ pub struct LockedPackage {
 
 /// A file available from an index or the cache, as `(file name, digest if known)`.
 pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
+
+/// How installers choose among the builds of a version, for a kind that has several. Of any other kind, they need all files.
+pub trait BuildRules: Sync {
+    /// Returns the `offered` versions that match the `pinned` one, best first.
+    fn versions_among<'a>(
+        &self,
+        pinned: &str,
+        offered: &mut dyn Iterator<Item = &'a str>,
+    ) -> Vec<&'a str>;
+
+    /// Selects the files that `machine` needs.
+    fn files_for<'a>(
+        &self,
+        package: &LockedPackage,
+        machine: &TargetMachine,
+        names: Vec<&'a str>,
+    ) -> Vec<&'a str>;
+
+    /// Whether `file` is only a fallback beside the `selected_files`.
+    fn is_optional(&self, package: &LockedPackage, file: &str, selected_files: &[&str]) -> bool;
+
+    /// Finds the target machines that have no compatible build among `files`.
+    fn find_gap(&self, package: &LockedPackage, files: &[&str]) -> Option<WheelGap>;
+}
 
 impl ParsedLockFile {
     /// Computes a digest of all pinned names and versions and stores it in each package. The digest identifies the lock file regardless of
@@ -186,28 +210,17 @@ impl LockedPackage {
         })
     }
 
-    /// Whether the package comes from a Python index.
-    pub fn is_python(&self) -> bool {
-        self.name.kind.about().name == "pypi"
+    fn builds(&self) -> Option<&'static dyn BuildRules> {
+        self.name.kind.family().package()?.builds()
     }
 
-    /// Returns the `offered` versions that match the pinned version, best first. As in pip, the Python pin `==1.0` also matches `1.0.0`,
-    /// and prefers `1.0+cpu`.
-    pub fn versions_among<'a>(&self, offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-        let parse_version = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
-        let pinned_text = self.name.version.as_deref().unwrap_or_default();
-        let pinned_version = parse_version(pinned_text);
-        let mut candidates: Vec<_> = offered.map(|text| (parse_version(text), text)).collect();
-        candidates.retain(|(candidate, text)| {
-            let pair = pinned_version.as_ref().zip(candidate.clone());
-            *text == pinned_text
-                || pair.is_some_and(|(pinned_version, candidate)| {
-                    *pinned_version == candidate || *pinned_version == candidate.without_local()
-                })
-        });
-        candidates.sort();
-        candidates.dedup();
-        candidates.into_iter().rev().map(|(_, text)| text).collect()
+    /// Returns the `offered` versions that match the pinned version, best first.
+    pub fn versions_among<'a>(&self, mut offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+        let pinned = self.name.version.as_deref().unwrap_or_default();
+        match self.builds() {
+            Some(builds) => builds.versions_among(pinned, &mut offered),
+            None => Vec::from_iter(offered.find(|version| *version == pinned)),
+        }
     }
 
     /// Selects the files that the target machines need, and returns one flag per `offered` file. An error is a sentence fragment such as
@@ -256,18 +269,14 @@ impl LockedPackage {
         Ok(offered.iter().map(is_selected).collect())
     }
 
-    /// Whether `file` may be missing without causing an error. True if it is a source archive and `selected_files` has a wheel for every
-    /// target machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
+    /// Whether `file` may be missing without causing an error, if the `selected_files` are present.
     pub fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
-        let has_wheel = |machine: &TargetMachine| {
-            !machine.is_any_platform()
-                && selected_files.iter().any(|name| machine.supports_wheel(name))
-        };
-        !self.is_built_distribution(file) && self.machines.iter().all(has_wheel)
+        self.builds().is_some_and(|builds| builds.is_optional(self, file, selected_files))
     }
 
-    fn is_built_distribution(&self, file: &str) -> bool {
-        self.is_python() && matches!(file.rsplit('.').next(), Some("whl" | "egg"))
+    /// Finds the target machines that have no compatible build among `files`.
+    pub fn find_wheel_gap(&self, files: &[&str]) -> Option<WheelGap> {
+        self.builds()?.find_gap(self, files)
     }
 
     /// Whether the file is known to be allowed without downloading it: the requirement has no hashes, or they include the file's advertised
@@ -301,25 +310,15 @@ impl LockedPackage {
         hashes.contains(&digest) || !hashes.iter().any(is_comparable)
     }
 
-    /// Selects the files that `machine` needs. All compatible wheels are included, because the installer's choice cannot be predicted.
-    /// Source archives are added if no wheel fits a C library (glibc or musl) that the machine may use.
-    pub(crate) fn files_for<'a>(
+    fn files_for<'a>(
         &self,
         machine: &TargetMachine,
         names: impl Iterator<Item = &'a str>,
     ) -> Vec<&'a str> {
-        let (mut selected_files, sources): (Vec<_>, Vec<_>) =
-            names.partition(|name| self.is_built_distribution(name));
-        selected_files.retain(|name| !self.is_source_only && machine.supports_wheel(name));
-        let has_wheel = |machine: &TargetMachine| {
-            selected_files.iter().any(|name| machine.supports_wheel(name))
-        };
-        let needs_source =
-            machine.is_any_platform() || !machine.with_each_libc().iter().all(has_wheel);
-        if needs_source && !self.is_wheel_only {
-            selected_files.extend(sources);
+        match self.builds() {
+            Some(builds) => builds.files_for(self, machine, names.collect()),
+            None => names.collect(),
         }
-        selected_files
     }
 }
 

@@ -166,8 +166,8 @@ impl WarmArgs {
     ) -> Result<WarmOptions, ConfigError> {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
-        let has_python_release = targets.iter().any(WarmTarget::is_python);
-        let has_lock = targets.iter().any(|target| matches!(target, WarmTarget::Locked(_)));
+        let has_file_choice = targets.iter().any(WarmTarget::has_file_choice);
+        let has_index_choice = targets.iter().any(WarmTarget::has_index_choice);
         let has_folder = targets.iter().any(|target| target.folder().is_some());
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
@@ -178,14 +178,14 @@ impl WarmArgs {
             let message = "--keep 0 releases a version with all its files; leave the patterns out";
             return Err(ConfigError::Value { key, message: message.into() });
         }
-        if !selection.is_everything() && !has_model && !has_python_release && !has_folder {
+        if !selection.is_everything() && !has_file_choice && !has_folder {
             let message = "it chooses among the files of huggingface: and pypi: names and of a bucket's /FOLDER/, and there is none; quote a pattern, so that the shell leaves it alone";
             return Err(ConfigError::Value { key, message: message.into() });
         }
         let to_folder_path =
             |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);
         let indexes = self.index.iter().map(|text| match WarmTarget::read(text, node) {
-            _ if !has_python_release && !has_lock => {
+            _ if !has_index_choice => {
                 Err("it is for pypi: names and locks, and there is none".to_owned())
             }
             Ok(WarmTarget::Path(path)) if !path.contains('?') => Ok(to_folder_path(&path)),

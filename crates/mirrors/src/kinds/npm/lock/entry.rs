@@ -41,8 +41,24 @@ impl NpmEntry {
         [&self.os, &self.cpu, &self.libc].iter().any(|list| !list.trim().is_empty())
     }
 
+    /// Whether npm would install this package on `machine`. In `os`, `cpu` and `libc`, `!` excludes a value.
     pub(super) fn runs_on(&self, machine: &TargetMachine) -> bool {
-        machine.supports_npm_package(&self.os, &self.cpu, &self.libc)
+        let allows = |list: &str, value: &str| {
+            let words = || list.split_whitespace();
+            !words().any(|word| word.strip_prefix('!') == Some(value))
+                && (words().any(|word| word == value || word == "any")
+                    || words().all(|word| word.starts_with('!')))
+        };
+        let cpu = match &*machine.architecture {
+            "amd64" => "x64",
+            "386" => "ia32",
+            "ppc64le" => "ppc64",
+            same => same,
+        };
+        machine.is_any_platform()
+            || allows(&self.os, if machine.os == "windows" { "win32" } else { &machine.os })
+                && allows(&self.cpu, cpu)
+                && machine.libc.as_ref().is_none_or(|libc| allows(&self.libc, libc))
     }
 
     /// Adds this package to `lock` for the `machines` that it supports. If `is_required` is set, the package manager downloads it even on

@@ -4,6 +4,7 @@
 //! needs.
 use pep440_rs::{Version, VersionSpecifier};
 
+use super::platform::marker_variable;
 use crate::preset::locks::machine::TargetMachine;
 
 const MAX_DEPTH: usize = 32;
@@ -94,7 +95,7 @@ impl<'a> MarkerReader<'a> {
         }
         let value = |operand| match operand {
             Operand::Text(text) => Some(text),
-            Operand::Variable(name) => self.machine.marker_variable(name),
+            Operand::Variable(name) => marker_variable(self.machine, name),
         };
         let left = value(left)?;
         let right = value(right)?;

@@ -2,12 +2,14 @@
 mod marker;
 mod names;
 mod pip_options;
+mod platform;
 mod poetry;
 mod pylock;
 mod requirements;
 #[cfg(test)]
 mod tests;
 mod uv;
+pub(super) mod wheels;
 
 use crate::preset::locks::reader::LockReader;
 

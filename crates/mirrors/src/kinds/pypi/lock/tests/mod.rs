@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::marker::may_match;
+use super::platform::supports_wheel;
 use crate::digest::Digest;
 use crate::lock::WheelGap;
 use crate::lock::tests::formats::{POETRY_2, assert_refused};
@@ -77,7 +78,7 @@ fn wheels_are_chosen_by_their_tags() {
         ("pp310-pypy310_pp73-win32", "windows/386", "/ 3.10"),
     ] {
         let runs = [fits, other]
-            .map(|platform| machine(platform).supports_wheel(&format!("a-1-{tags}.whl")));
+            .map(|platform| supports_wheel(&machine(platform), &format!("a-1-{tags}.whl")));
         assert_eq!(runs, [true, false], "{tags}");
     }
 }
