@@ -11,7 +11,6 @@
 //! presets need only [`Preset::about`], [`Preset::family`], [`Preset::client_setup`] and [`Preset::classify`].
 #![forbid(unsafe_code)]
 
-mod account;
 pub mod bundle;
 mod client_setup;
 mod digest;
@@ -38,7 +37,6 @@ mod subject;
 mod ties;
 mod xet;
 
-pub use account::AccountRequest;
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
@@ -52,6 +50,7 @@ pub use hub_path::is_commit;
 pub use install_item::InstallItem;
 pub use kinds::npm::audit::Audit;
 pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
+pub use kinds::npm::upload::account::AccountRequest;
 pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};

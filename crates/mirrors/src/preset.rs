@@ -2,6 +2,7 @@
 mod family;
 pub(crate) mod locks;
 mod name;
+pub(crate) mod uploads;
 
 use std::fmt;
 
@@ -10,11 +11,11 @@ use percent_encoding::percent_decode_str;
 
 pub use self::family::{Family, InstallRules, PackageKind};
 pub use self::name::ArtifactName;
-use crate::account::AccountRequest;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;
 use crate::kind::RecordKind;
+use crate::kinds::npm::upload::account::AccountRequest;
 
 use crate::path::{file_name, with_trailing_slash};
 use crate::read_only::ReadOnlyPost;

@@ -1,10 +1,11 @@
 //! Finds out which kind of package an archive holds, and joins packages into a bundle.
 use std::collections::BTreeMap;
 
-use super::archive::{SeekRead, extract_tar, extract_zip};
-use super::error::{ArchiveFault, PackageError};
-use super::{npm, python};
 use crate::bundle::{BundleContents, LayoutWriter};
+use crate::kinds::npm::upload::tarball as npm;
+use crate::kinds::pypi::upload::distribution as python;
+use crate::preset::uploads::archive::{SeekRead, extract_tar, extract_zip};
+use crate::preset::uploads::error::{ArchiveFault, PackageError};
 use crate::record::ArtifactRecord;
 
 /// Describes a wheel, a Python source archive or an npm tarball as an own version with one file.

@@ -6,3 +6,4 @@ pub(crate) mod paths;
 pub(crate) mod preset;
 pub(crate) mod record;
 pub(crate) mod table;
+pub(crate) mod upload;

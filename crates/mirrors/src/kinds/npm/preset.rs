@@ -4,7 +4,7 @@ use http::Response;
 use super::lock;
 use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
 use super::table::{document_reader, search_tarball};
-use crate::account::AccountRequest;
+use super::upload::account::AccountRequest;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::document::Rewrite;
 use crate::path::{file_name, percent_decode};

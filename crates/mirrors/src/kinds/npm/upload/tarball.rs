@@ -7,12 +7,12 @@ use std::io::Cursor;
 use semver::{BuildMetadata, Version};
 use serde_json::{Value, json};
 
-use super::archive::{ExtractedFiles, SeekRead, digests_of, extract_tar};
-use super::error::ArchiveFault;
 use crate::digest::Algorithm;
 use crate::document::parse_bounded;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES};
 use crate::path::file_name;
+use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, digests_of, extract_tar};
+use crate::preset::uploads::error::ArchiveFault;
 use crate::record::{ArtifactRecord, RecordKind, RecordedFile, tarball_name, to_recorded_entry};
 
 const MANIFEST: &str = "package.json";
@@ -33,12 +33,12 @@ pub fn describe_by_tarball(version: ArtifactRecord, tarball: &[u8]) -> Option<Ar
     complete(version, manifest_in(&found).ok()?, &found, input).ok()
 }
 
-pub(super) fn is_metadata(path: &str) -> bool {
+pub(crate) fn is_metadata(path: &str) -> bool {
     matches!(installed_path(path), MANIFEST | SHRINKWRAP | GYP_FILE)
 }
 
 /// Describes the tarball `input`, in which [`is_metadata`] has `found` these files.
-pub(super) fn describe(
+pub(crate) fn describe(
     found: &ExtractedFiles,
     input: &mut dyn SeekRead,
 ) -> Result<ArtifactRecord, ArchiveFault> {
@@ -62,7 +62,7 @@ pub(super) fn describe(
 }
 
 /// Parses a version as npm does before it publishes: without a leading `v` and without build metadata.
-pub(super) fn clean_version(text: &str) -> Option<Version> {
+pub(crate) fn clean_version(text: &str) -> Option<Version> {
     let version = Version::parse(text.trim().trim_start_matches(['=', 'v'])).ok();
     version
         .filter(|_| text.len() <= MAX_NAME_BYTES)

@@ -65,15 +65,15 @@ pub enum ArchiveFault {
 }
 
 impl ArchiveFault {
-    pub(super) fn of(self, file_name: &str) -> PackageError {
+    pub(crate) fn of(self, file_name: &str) -> PackageError {
         PackageError::Archive(quoted(file_name), self)
     }
 
-    pub(super) fn other_package(held: &str, named: &str) -> Self {
+    pub(crate) fn other_package(held: &str, named: &str) -> Self {
         Self::OtherPackage(quoted(held), quoted(named))
     }
 
-    pub(super) fn metadata(file: &'static str, reason: impl std::fmt::Display) -> Self {
+    pub(crate) fn metadata(file: &'static str, reason: impl std::fmt::Display) -> Self {
         Self::Metadata(file, quoted(&reason.to_string()))
     }
 }

@@ -6,10 +6,10 @@ use std::io::BufRead;
 
 use memchr::memmem;
 
-use super::error::PackageError;
-use super::upload::Upload;
 use crate::digest::{Algorithm, Digest};
 use crate::kinds::pypi::names::{normalize_name, parse_archive_name};
+use crate::preset::uploads::error::PackageError;
+use crate::preset::uploads::upload::Upload;
 use crate::record::RecordKind;
 
 /// Each classifier and each dependency is a part.

@@ -6,11 +6,11 @@ use data_encoding::HEXLOWER;
 use md5::{Digest as _, Md5};
 
 use super::archive::{SeekRead, for_each_chunk};
-use super::describe::describe_package;
 use super::error::{ArchiveFault, PackageError};
-use super::npm::clean_version;
-use super::python::is_same_version;
 use crate::digest::{Digest, Hasher};
+use crate::kinds::npm::upload::tarball::clean_version;
+use crate::kinds::pypi::upload::distribution::is_same_version;
+use crate::package::describe::describe_package;
 use crate::record::{ArtifactRecord, RecordKind};
 
 /// What a client states about the archive that it uploads.
@@ -18,18 +18,18 @@ use crate::record::{ArtifactRecord, RecordKind};
 pub struct Upload {
     /// The place of the archive in a Python upload's body, or in the output of an npm upload.
     pub archive: Range<u64>,
-    pub(super) kind: RecordKind,
-    pub(super) file_name: String,
-    pub(super) names: BTreeSet<String>,
-    pub(super) version: Option<String>,
-    pub(super) digests: Vec<Digest>,
-    pub(super) md5: Option<String>,
+    pub(crate) kind: RecordKind,
+    pub(crate) file_name: String,
+    pub(crate) names: BTreeSet<String>,
+    pub(crate) version: Option<String>,
+    pub(crate) digests: Vec<Digest>,
+    pub(crate) md5: Option<String>,
     /// The dist-tags of npm. If there are any, they replace those of the tarball.
-    pub(super) tags: BTreeSet<String>,
+    pub(crate) tags: BTreeSet<String>,
 }
 
 impl Upload {
-    pub(super) fn new(kind: RecordKind) -> Self {
+    pub(crate) fn new(kind: RecordKind) -> Self {
         Self {
             archive: 0..0,
             kind,

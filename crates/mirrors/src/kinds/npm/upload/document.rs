@@ -9,9 +9,9 @@ use data_encoding::BASE64;
 use memchr::memchr2;
 use serde::Deserialize;
 
-use super::error::{ArchiveFault, PackageError};
-use super::upload::Upload;
 use crate::digest::{Algorithm, Digest};
+use crate::preset::uploads::error::{ArchiveFault, PackageError};
+use crate::preset::uploads::upload::Upload;
 use crate::record::RecordKind;
 
 /// Maximum length of the body without the tarball. It may have the README twice.

@@ -41,10 +41,10 @@ pub fn is_package_file(file_name: &str, signature: &[u8]) -> bool {
 }
 
 /// The path and the content of each extracted file, in the order of the archive.
-pub(super) type ExtractedFiles = Vec<(String, Vec<u8>)>;
+pub(crate) type ExtractedFiles = Vec<(String, Vec<u8>)>;
 
 /// Extracts the files of a zip archive whose path `is_wanted` accepts.
-pub(super) fn extract_zip(
+pub(crate) fn extract_zip(
     input: &mut dyn SeekRead,
     is_wanted: &dyn Fn(&str) -> bool,
 ) -> Result<ExtractedFiles, ArchiveFault> {
@@ -69,7 +69,7 @@ pub(super) fn extract_zip(
 }
 
 /// Shows `is_wanted` the path of each file of a gzipped tar archive, and extracts those that it accepts. Verifies the whole archive.
-pub(super) fn extract_tar(
+pub(crate) fn extract_tar(
     input: &mut dyn SeekRead,
     is_wanted: &mut dyn FnMut(&str) -> Result<bool, ArchiveFault>,
 ) -> Result<ExtractedFiles, ArchiveFault> {
@@ -108,7 +108,7 @@ pub(super) fn extract_tar(
 }
 
 /// Hashes all of `input` in one pass. Returns its length, and a digest for each of `algorithms`.
-pub(super) fn digests_of<const N: usize>(
+pub(crate) fn digests_of<const N: usize>(
     input: &mut dyn SeekRead,
     algorithms: [Algorithm; N],
 ) -> io::Result<(u64, [Digest; N])> {
@@ -123,7 +123,7 @@ pub(super) fn digests_of<const N: usize>(
 }
 
 /// Passes all of `input` to `consume`, and returns its length.
-pub(super) fn for_each_chunk(
+pub(crate) fn for_each_chunk(
     input: &mut dyn SeekRead,
     consume: &mut dyn FnMut(&[u8]),
 ) -> io::Result<u64> {

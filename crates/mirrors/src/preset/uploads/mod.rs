@@ -1,0 +1,4 @@
+//! What the readers of uploads share, whatever their kind.
+pub(crate) mod archive;
+pub(crate) mod error;
+pub(crate) mod upload;
