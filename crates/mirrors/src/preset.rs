@@ -15,7 +15,6 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;
 use crate::kind::RecordKind;
-use crate::kinds::npm::upload::account::AccountRequest;
 
 use crate::path::{file_name, with_trailing_slash};
 use crate::read_only::ReadOnlyPost;
@@ -158,11 +157,6 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// If the path is the service's "whoami" endpoint, returns a response that identifies the given user.
     fn whoami(&self, _path: &str, _user: &str) -> Option<Response<String>> {
-        None
-    }
-
-    /// Classifies a write whose path or body may hold a password or a token.
-    fn account_request(&self, _path: &str) -> Option<AccountRequest> {
         None
     }
 

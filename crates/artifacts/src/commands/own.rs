@@ -7,7 +7,7 @@ use straightway_ledger::{
     Action, Command, Discard, Item, LeaseId, Ledger, Removal, RepositoryId, Text,
 };
 use straightway_mirrors::Family;
-use straightway_mirrors::record::{ArtifactRecord, RecordKind};
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Route;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
@@ -185,13 +185,8 @@ fn take_over(record: &mut ArtifactRecord, published: &ArtifactRecord) -> Result<
 /// Dates a new version, because a client that asks for a minimum age refuses files without a date.
 fn stamp(record: &mut ArtifactRecord) {
     let Ok(now) = jiff::Timestamp::from_millisecond(now_ms().cast_signed()) else { return };
-    let now = format!("{now:.3}");
-    if record.kind == RecordKind::Npm {
-        record.time.get_or_insert(now);
-    } else {
-        for file in &mut record.files {
-            file.upload_time.get_or_insert_with(|| now.clone());
-        }
+    if let Some(uploads) = record.kind.family().uploads() {
+        uploads.stamp(record, &format!("{now:.3}"));
     }
 }
 

@@ -1,11 +1,11 @@
 //! Finds out which kind of package an archive holds, and joins packages into a bundle.
 use std::collections::BTreeMap;
 
-use crate::bundle::{BundleContents, LayoutWriter};
-use crate::kinds::npm::upload::tarball as npm;
-use crate::kinds::pypi::upload::distribution as python;
-use crate::preset::uploads::archive::{SeekRead, extract_tar, extract_zip};
+use crate::bundle::{BundleContents, BundleError, LayoutWriter};
+use crate::kinds::PRESETS;
+use crate::preset::uploads::archive::{SeekRead, extract_tar, extract_zip, is_zip};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
+use crate::preset::uploads::upload::Upload;
 use crate::record::ArtifactRecord;
 
 /// Describes a wheel, a Python source archive or an npm tarball as an own version with one file.
@@ -15,6 +15,19 @@ pub fn describe_package(
 ) -> Result<ArtifactRecord, PackageError> {
     let version = describe(file_name, input).map_err(|fault| fault.of(file_name))?;
     Ok(ArtifactRecord { is_own: true, is_local: true, ..version })
+}
+
+/// Describes the `archive` of an upload as an own version, if it is what the client has stated.
+pub fn describe_upload(
+    upload: Upload,
+    archive: &mut dyn SeekRead,
+) -> Result<ArtifactRecord, PackageError> {
+    let mut package = describe_package(&upload.file_name, archive)?;
+    upload.check(&package, archive)?;
+    if !upload.tags.is_empty() {
+        package.tags = upload.tags;
+    }
+    Ok(package)
 }
 
 /// Makes the metadata of a bundle from results of [`describe_package`], of which several may belong to one version.
@@ -35,34 +48,32 @@ pub fn bundle_of_packages(packages: Vec<ArtifactRecord>) -> Result<BundleContent
     Ok(layout.finish()?)
 }
 
-fn describe(file_name: &str, input: &mut dyn SeekRead) -> Result<ArtifactRecord, ArchiveFault> {
-    match file_name.rsplit('.').next() {
-        Some("whl") => {
-            let found = extract_zip(input, &python::is_wheel_metadata)?;
-            python::describe(file_name, python::WHEEL_METADATA, &found, input)
-        }
-        Some("zip") => {
-            let found = extract_zip(input, &python::is_source_metadata)?;
-            python::describe(file_name, python::SOURCE_METADATA, &found, input)
-        }
-        _ => describe_tar(file_name, input),
+impl From<BundleError> for PackageError {
+    fn from(error: BundleError) -> Self {
+        Self::Bundle(error.into())
     }
 }
 
-fn describe_tar(file_name: &str, input: &mut dyn SeekRead) -> Result<ArtifactRecord, ArchiveFault> {
-    let found = extract_tar(input, &mut |path| {
-        // Do not unpack the gigabytes of an image only to refuse it.
-        if path.trim_start_matches("./").starts_with("blobs/sha256/") {
-            return Err(ArchiveFault::NoPackage);
-        }
-        Ok(python::is_source_metadata(path) || npm::is_metadata(path))
-    })?;
-    let (python_files, npm_files): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|(path, _)| python::is_source_metadata(path));
-    // A project may have both files. Only npm's tools call the top folder `package`.
-    if python_files.iter().any(|(path, _)| !path.starts_with("package/")) {
-        python::describe(file_name, python::SOURCE_METADATA, &python_files, input)
+/// Unpacks the archive once for all kinds. The first kind that finds its metadata describes it.
+fn describe(file_name: &str, input: &mut dyn SeekRead) -> Result<ArtifactRecord, ArchiveFault> {
+    let readers: Vec<_> = PRESETS.iter().filter_map(|preset| preset.family().uploads()).collect();
+    let is_wanted = |path: &str| readers.iter().any(|reader| reader.is_metadata(file_name, path));
+    let mut found = if is_zip(file_name) {
+        extract_zip(input, &is_wanted)?
     } else {
-        npm::describe(&npm_files, input)
+        extract_tar(input, &mut |path| {
+            // Do not unpack the gigabytes of an image only to refuse it.
+            if path.trim_start_matches("./").starts_with("blobs/sha256/") {
+                return Err(ArchiveFault::NoPackage);
+            }
+            Ok(is_wanted(path))
+        })?
+    };
+    for reader in readers {
+        let metadata = found.extract_if(.., |(path, _)| reader.is_metadata(file_name, path));
+        if let Some(package) = reader.describe(file_name, &metadata.collect(), input)? {
+            return Ok(package);
+        }
     }
+    Err(ArchiveFault::NoPackage)
 }

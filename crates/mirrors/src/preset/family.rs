@@ -2,6 +2,7 @@
 use super::Preset;
 use super::locks::package::BuildRules;
 use super::locks::reader::LockReader;
+use super::uploads::reader::UploadReader;
 use crate::install_item::InstallItem;
 use crate::kind::RecordKind;
 use crate::releases::{IndexPath, IndexReader, Search};
@@ -49,6 +50,11 @@ pub trait PackageKind: Preset {
     /// The formats of lock files that this kind's tools write.
     fn locks(&self) -> &'static [&'static dyn LockReader] {
         &[]
+    }
+
+    /// How clients publish a team's own packages. `None` if the node cannot store any.
+    fn uploads(&self) -> Option<&'static dyn UploadReader> {
+        None
     }
 
     /// How installers choose among the files of a version. `None` if there is no choice, for a lock or for `--include`.
@@ -103,6 +109,11 @@ impl Family {
     /// How the node follows an install, if it can.
     pub fn installs(self) -> Option<&'static dyn InstallRules> {
         self.package()?.installs()
+    }
+
+    /// How clients publish own packages, if they can.
+    pub fn uploads(self) -> Option<&'static dyn UploadReader> {
+        self.package()?.uploads()
     }
 
     /// The usual folder of the index, if a mirror may have several.

@@ -1,11 +1,33 @@
 //! Checks that hold for any bytes as a package, as its metadata or as an upload. The fuzz target `package` shares them.
-use std::io::{BufReader, Cursor};
+use std::io::{self, BufRead, BufReader, Cursor, Write};
 
+use straightway_mirrors::find_preset;
 use straightway_mirrors::package::{
-    PackageError, bundle_of_packages, describe_package, read_npm_upload, read_python_upload,
+    PackageError, Upload, UploadRequest, bundle_of_packages, describe_package,
 };
 
 use super::packing::{FORM_TYPE, gzip, tar_gz_of, zip_of};
+
+pub(crate) fn read_python_upload(
+    body: &mut dyn BufRead,
+    output: &mut dyn Write,
+    accepts_name: &mut dyn FnMut(&str) -> bool,
+) -> Result<Upload, PackageError> {
+    read("pypi", UploadRequest { name: None, content_type: FORM_TYPE, body, output, accepts_name })
+}
+
+pub(crate) fn read_npm_upload(
+    name: &str,
+    body: &mut dyn BufRead,
+    output: &mut dyn Write,
+) -> Result<Upload, PackageError> {
+    let accepts_name = &mut |_: &str| true;
+    read("npm", UploadRequest { name: Some(name), content_type: "", body, output, accepts_name })
+}
+
+fn read(kind: &str, request: UploadRequest<'_>) -> Result<Upload, PackageError> {
+    find_preset(kind).unwrap().family().uploads().unwrap().read(request)
+}
 
 pub(crate) fn check(input: &[u8]) {
     // Checksums keep a fuzzer from changing the inside of an archive, so the input is also packed.
@@ -24,7 +46,7 @@ pub(crate) fn check(input: &[u8]) {
     // The way in which a body is cut into chunks must not matter.
     let [whole, in_pieces] = [input.len() + 1, 1].map(|capacity| {
         let body = || BufReader::with_capacity(capacity, input);
-        let form = read_python_upload::<PackageError>(FORM_TYPE, &mut body(), &mut |_| Ok(()));
+        let form = read_python_upload(&mut body(), &mut io::sink(), &mut |_| true);
         let mut tarball = Vec::new();
         let document = read_npm_upload("a", &mut body(), &mut tarball);
         (form.ok().map(|upload| upload.archive), document.ok().map(|_| tarball))

@@ -6,12 +6,12 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::package::{
-    PackageError, bundle_of_packages, describe_package, read_npm_upload, read_python_upload,
+    PackageError, bundle_of_packages, describe_package, describe_upload,
 };
 use straightway_mirrors::record::ArtifactRecord;
 
-use super::any_package;
-use super::packing::{FORM_TYPE, form_of, gzip, npm_document, tar_gz_of, zip_of};
+use super::any_package::{self, read_npm_upload, read_python_upload};
+use super::packing::{form_of, gzip, npm_document, tar_gz_of, zip_of};
 
 const WHEEL: &str = "Acme_Tools-1.0-py3-none-any.whl";
 const METADATA: &[u8] = b"Name: acme.tools\nVersion: 1.0.0\n";
@@ -36,14 +36,14 @@ fn tarball(more: &Value, paths: &[&str]) -> Vec<u8> {
 }
 
 fn read_form(body: &[u8]) -> Result<ArtifactRecord, PackageError> {
-    let upload = read_python_upload::<PackageError>(FORM_TYPE, &mut &*body, &mut |_| Ok(()))?;
+    let upload = read_python_upload(&mut &*body, &mut std::io::sink(), &mut |_| true)?;
     let [start, end] = [upload.archive.start, upload.archive.end].map(|at| at.try_into().unwrap());
-    upload.describe(&mut Cursor::new(&body[start..end]))
+    describe_upload(upload, &mut Cursor::new(&body[start..end]))
 }
 
 fn read_document(body: &str) -> Result<ArtifactRecord, PackageError> {
     let mut tarball = Cursor::new(Vec::new());
-    read_npm_upload("@acme/ui", &mut body.as_bytes(), &mut tarball)?.describe(&mut tarball)
+    describe_upload(read_npm_upload("@acme/ui", &mut body.as_bytes(), &mut tarball)?, &mut tarball)
 }
 
 #[test]
@@ -254,10 +254,12 @@ proptest! {
         let form = form_of(&[("summary", &text)], (WHEEL, &file), &[("name", "b")]);
         let mut names = Vec::new();
         let mut body = BufReader::with_capacity(capacity, &form[..]);
-        let upload = read_python_upload::<PackageError>(FORM_TYPE, &mut body, &mut |name| {
+        let mut copy = Vec::new();
+        let upload = read_python_upload(&mut body, &mut copy, &mut |name| {
             names.push(name.to_owned());
-            Ok(())
+            true
         });
+        prop_assert_eq!(&copy, &form);
         let range = upload.unwrap().archive;
         prop_assert_eq!(&form[range.start.try_into().unwrap()..range.end.try_into().unwrap()], &file[..]);
         prop_assert_eq!(names, ["acme-tools", "b"]);

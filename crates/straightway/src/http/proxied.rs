@@ -25,7 +25,6 @@ use super::request_body::RequestBody;
 use super::{purge, tunnel};
 use crate::auth::GuardedAction;
 use crate::boxed;
-use publish::PackageWrite;
 pub(crate) use reply::problem_from_error;
 use reply::respond;
 pub(super) use request::{build_request, find_route, host_of};
@@ -62,7 +61,7 @@ pub(super) async fn handle(
     let mut may_write = true;
     // A member's writes store the files of an import, which it has checked itself.
     if publish::checks_writes(exchange.node(), &route, &parts) && !exchange.client.is_member() {
-        if let Some(write) = PackageWrite::of(&route, &parts) {
+        if let Some(write) = publish::classify(&route, &parts) {
             let may_forward = authorize_forward(exchange, &route, &parts);
             let upload =
                 || publish::handle((exchange, proxy, route), (parts, body), write, may_forward);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{ItemId, Ledger};
-use straightway_mirrors::package::describe_by_tarball;
+use straightway_mirrors::describe_by_tarball;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, own_commit};
 use straightway_mirrors::{Family, HubRequest};

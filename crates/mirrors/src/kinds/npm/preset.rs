@@ -4,11 +4,11 @@ use http::Response;
 use super::lock;
 use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
 use super::table::{document_reader, search_tarball};
-use super::upload::account::AccountRequest;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::document::Rewrite;
 use crate::path::{file_name, percent_decode};
 use crate::preset::locks::reader::LockReader;
+use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
     Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
     no_store_response,
@@ -65,6 +65,10 @@ impl PackageKind for Npm {
 
     fn locks(&self) -> &'static [&'static dyn LockReader] {
         lock::READERS
+    }
+
+    fn uploads(&self) -> Option<&'static dyn UploadReader> {
+        Some(&Self)
     }
 }
 
@@ -144,10 +148,6 @@ impl Preset for Npm {
         (path == "-/whoami").then(|| {
             no_store_response(ACCEPT_FULL, serde_json::json!({ "username": user }).to_string())
         })
-    }
-
-    fn account_request(&self, path: &str) -> Option<AccountRequest> {
-        AccountRequest::of_npm(path)
     }
 
     fn ping(&self, path: &str) -> Option<Response<String>> {

@@ -6,4 +6,4 @@ pub(crate) mod names;
 pub(crate) mod preset;
 pub(crate) mod record;
 mod table;
-pub(crate) mod upload;
+mod upload;

@@ -13,6 +13,7 @@ use crate::document::Rewrite;
 use crate::path::{file_name, parent, percent_decode, with_trailing_slash};
 use crate::preset::locks::package::BuildRules;
 use crate::preset::locks::reader::LockReader;
+use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
     Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
     plain_version,
@@ -62,6 +63,10 @@ impl PackageKind for PyPi {
 
     fn locks(&self) -> &'static [&'static dyn LockReader] {
         lock::READERS
+    }
+
+    fn uploads(&self) -> Option<&'static dyn UploadReader> {
+        Some(&Self)
     }
 
     fn builds(&self) -> Option<&'static dyn BuildRules> {

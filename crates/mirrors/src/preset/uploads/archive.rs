@@ -40,6 +40,11 @@ pub fn is_package_file(file_name: &str, signature: &[u8]) -> bool {
             || [".whl", ".zip", ".tgz", ".tar.gz"].iter().any(|end| file_name.ends_with(end)))
 }
 
+/// Whether `file_name` is that of a zip archive. Any other package is a gzipped tar archive.
+pub(crate) fn is_zip(file_name: &str) -> bool {
+    matches!(file_name.rsplit('.').next(), Some("whl" | "zip"))
+}
+
 /// The path and the content of each extracted file, in the order of the archive.
 pub(crate) type ExtractedFiles = Vec<(String, Vec<u8>)>;
 

@@ -3,8 +3,6 @@ use std::io;
 
 use thiserror::Error;
 
-use crate::bundle::BundleError;
-
 /// Maximum number of characters from an archive or a request that an error message quotes.
 const MAX_QUOTED_CHARS: usize = 200;
 
@@ -25,7 +23,7 @@ pub enum PackageError {
     Io(#[from] io::Error),
     /// The packages do not make a valid bundle.
     #[error(transparent)]
-    Bundle(#[from] BundleError),
+    Bundle(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// What is wrong with an archive. The message follows the file's name.

@@ -8,15 +8,12 @@ use md5::{Digest as _, Md5};
 use super::archive::{SeekRead, for_each_chunk};
 use super::error::{ArchiveFault, PackageError};
 use crate::digest::{Digest, Hasher};
-use crate::kinds::npm::upload::tarball::clean_version;
-use crate::kinds::pypi::upload::distribution::is_same_version;
-use crate::package::describe::describe_package;
 use crate::record::{ArtifactRecord, RecordKind};
 
 /// What a client states about the archive that it uploads.
 #[derive(Debug)]
 pub struct Upload {
-    /// The place of the archive in a Python upload's body, or in the output of an npm upload.
+    /// The place of the archive in the [output](super::reader::UploadRequest::output) of the upload.
     pub archive: Range<u64>,
     pub(crate) kind: RecordKind,
     pub(crate) file_name: String,
@@ -42,25 +39,22 @@ impl Upload {
         }
     }
 
-    /// Describes the uploaded `archive` as an own version, if it is what the client has stated.
-    pub fn describe(self, archive: &mut dyn SeekRead) -> Result<ArtifactRecord, PackageError> {
-        let mut package = describe_package(&self.file_name, archive)?;
-        self.check_name(&package)
-            .and_then(|()| self.check_digests(&package, archive))
-            .map_err(|fault| fault.of(&self.file_name))?;
-        if !self.tags.is_empty() {
-            package.tags = self.tags;
-        }
-        Ok(package)
+    /// Fails unless `package`, which describes `archive`, is what the client has stated.
+    pub(crate) fn check(
+        &self,
+        package: &ArtifactRecord,
+        archive: &mut dyn SeekRead,
+    ) -> Result<(), PackageError> {
+        self.check_name(package)
+            .and_then(|()| self.check_digests(package, archive))
+            .map_err(|fault| fault.of(&self.file_name))
     }
 
     fn check_name(&self, package: &ArtifactRecord) -> Result<(), ArchiveFault> {
         let version = self.version.as_ref().unwrap_or(&package.version);
-        let has_version = if self.kind == RecordKind::Npm {
-            clean_version(version).is_some_and(|version| version.to_string() == package.version)
-        } else {
-            is_same_version(version, &package.version)
-        };
+        let uploads = self.kind.family().uploads();
+        let has_version =
+            uploads.is_some_and(|uploads| uploads.is_same_version(version, &package.version));
         let other_name =
             self.names.iter().find(|name| !name.eq_ignore_ascii_case(&package.repository));
         if self.kind == package.kind && has_version && other_name.is_none() {

@@ -6,7 +6,7 @@ use http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use straightway_mirrors::AccountRequest;
+use straightway_mirrors::package::{AccountRequest, MAX_ACCOUNT_BYTES, unpack_account_body};
 
 use super::request::find_route;
 use crate::http::body::Body;
@@ -20,7 +20,7 @@ pub(in crate::http) fn classify(
     node: &NodeState,
     parts: &Parts,
     refusal: Option<&Problem>,
-) -> Option<AccountRequest> {
+) -> Option<Box<dyn AccountRequest>> {
     if parts.method.is_safe() || !node.tokens.has_any() {
         return None;
     }
@@ -33,24 +33,24 @@ pub(in crate::http) fn classify(
         return None;
     }
     let route = find_route(node, node.proxy()?, parts).ok()??;
-    route.preset()?.account_request(path.strip_prefix(&route.settings.path)?)
+    route.family()?.uploads()?.account_request(path.strip_prefix(&route.settings.path)?)
 }
 
 /// Answers `request` if it has a token of the node. Otherwise leaves the same bytes in `body`.
 pub(in crate::http) async fn answer(
     exchange: &Exchange,
-    request: AccountRequest,
+    request: Box<dyn AccountRequest>,
     parts: &Parts,
     body: &mut RequestBody,
 ) -> Result<Option<Response<Body>>, Problem> {
     exchange.set_phase(ExchangePhase::Receiving);
-    let received = Limited::new(take(body), AccountRequest::MAX_BYTES).collect().await;
+    let received = Limited::new(take(body), MAX_ACCOUNT_BYTES).collect().await;
     exchange.set_phase(ExchangePhase::Handling);
     let unreadable = |status| {
         exchange.linger();
         let detail = format!(
             "the node cannot search this login for its tokens; send at most {} KiB, plain or in gzip",
-            AccountRequest::MAX_BYTES >> 10
+            MAX_ACCOUNT_BYTES >> 10
         );
         Problem::new(status, detail)
     };
@@ -62,12 +62,12 @@ pub(in crate::http) async fn answer(
         Err(_) => return Err(unreadable(StatusCode::BAD_REQUEST)),
     };
     let text = if parts.headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
-        AccountRequest::unpack(&sent).ok_or_else(|| unreadable(StatusCode::BAD_REQUEST))?.into()
+        unpack_account_body(&sent).ok_or_else(|| unreadable(StatusCode::BAD_REQUEST))?.into()
     } else {
         sent.clone()
     };
     *body = RequestBody::Received(sent.into());
-    let answer = request.answer(&text, |secret| exchange.node().tokens.has(secret.as_bytes()));
+    let answer = request.answer(&text, &|secret| exchange.node().tokens.has(secret.as_bytes()));
     Ok(answer.map(|(status, document)| {
         let mut response = Response::new(Body::from(Bytes::from(document.to_string())));
         *response.status_mut() = status;

@@ -1,16 +1,15 @@
-//! [`AccountRequest`]: the requests in which npm's clients send a password or a token outside `Authorization`.
-use std::io::Read as _;
-
-use flate2::read::MultiGzDecoder;
+//! [`NpmAccountRequest`]: the requests in which npm's clients send a password or a token outside `Authorization`.
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
+
+use crate::preset::uploads::account::AccountRequest;
 
 const HAS_TOKEN_MESSAGE: &str = "this request has a token of the mirror, which the registry must not get; to log in to the mirror, give the token only as the password of npm login";
 
 /// A request about the client's account at a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AccountRequest {
+pub(super) struct NpmAccountRequest {
     action: AccountAction,
     /// The token that the path names.
     token: Option<String>,
@@ -24,12 +23,9 @@ enum AccountAction {
     Other,
 }
 
-impl AccountRequest {
-    /// Maximum length of the body, as it is sent and unpacked. Clients send less than 1 KiB.
-    pub const MAX_BYTES: usize = 256 << 10;
-
+impl NpmAccountRequest {
     /// Classifies a write at an npm registry, which may lie in a folder of its server.
-    pub(crate) fn of_npm(path: &str) -> Option<Self> {
+    pub(super) fn at(path: &str) -> Option<Self> {
         let path = format!("/{}", percent_decode_str(path).decode_utf8_lossy());
         let is_at = |endpoint: &str| path.to_ascii_lowercase().contains(endpoint);
         let action = if is_at("/-/user/token/") {
@@ -43,20 +39,10 @@ impl AccountRequest {
         };
         Some(Self { action, token: path.split_once("/token/").map(|(_, token)| token.to_owned()) })
     }
+}
 
-    /// Returns the text of a body in gzip, or `None` if it is damaged or too long.
-    pub fn unpack(body: &[u8]) -> Option<Vec<u8>> {
-        let mut text = Vec::new();
-        MultiGzDecoder::new(body).take(Self::MAX_BYTES as u64 + 1).read_to_end(&mut text).ok()?;
-        (text.len() <= Self::MAX_BYTES).then_some(text)
-    }
-
-    /// Returns the status and JSON of the node's own answer if the path or any string in `text` is one of its tokens. Otherwise the request may go on.
-    pub fn answer(
-        &self,
-        text: &[u8],
-        is_token: impl Fn(&str) -> bool,
-    ) -> Option<(StatusCode, Value)> {
+impl AccountRequest for NpmAccountRequest {
+    fn answer(&self, text: &[u8], is_token: &dyn Fn(&str) -> bool) -> Option<(StatusCode, Value)> {
         let strings = json_strings(text);
         let mut secrets = strings.iter().chain(&self.token);
         if !secrets.any(|secret| is_token(secret.trim())) {
@@ -103,11 +89,11 @@ mod tests {
     proptest! {
         #[test]
         fn a_password_is_found_beside_any_name(name in ".{0,20}", secret in "[!-~]{8,40}") {
-            let login = AccountRequest::of_npm("-/user/org.couchdb.user:me").unwrap();
+            let login = NpmAccountRequest::at("-/user/org.couchdb.user:me").unwrap();
             let text = json!({ "name": name, "password": secret, "roles": [] }).to_string();
-            let answer = login.answer(text.as_bytes(), |text| text == secret).unwrap();
+            let answer = login.answer(text.as_bytes(), &|text| text == secret).unwrap();
             prop_assert_eq!(answer.1, json!({ "ok": true, "token": secret }));
-            prop_assert!(login.answer(text.as_bytes(), |_| false).is_none());
+            prop_assert!(login.answer(text.as_bytes(), &|_| false).is_none());
         }
 
         #[test]

@@ -50,8 +50,8 @@ struct Attachment {
 }
 
 /// Reads all of the `body` of a request for the package `name`, and writes its tarball to `tarball`.
-pub fn read_npm_upload(
-    name: &str,
+pub(super) fn read(
+    name: Option<&str>,
     body: &mut dyn BufRead,
     tarball: &mut dyn Write,
 ) -> Result<Upload, PackageError> {
@@ -77,7 +77,7 @@ pub fn read_npm_upload(
     Ok(Upload {
         archive: 0..len,
         file_name,
-        names: document.name.into_iter().chain([name.to_owned()]).collect(),
+        names: document.name.into_iter().chain(name.map(str::to_owned)).collect(),
         digests: digests.ok_or(PackageError::Request("a digest in it is not valid"))?,
         tags: document.tags.into_keys().collect(),
         version: Some(version),

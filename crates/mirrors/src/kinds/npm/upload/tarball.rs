@@ -33,12 +33,12 @@ pub fn describe_by_tarball(version: ArtifactRecord, tarball: &[u8]) -> Option<Ar
     complete(version, manifest_in(&found).ok()?, &found, input).ok()
 }
 
-pub(crate) fn is_metadata(path: &str) -> bool {
+pub(super) fn is_metadata(path: &str) -> bool {
     matches!(installed_path(path), MANIFEST | SHRINKWRAP | GYP_FILE)
 }
 
 /// Describes the tarball `input`, in which [`is_metadata`] has `found` these files.
-pub(crate) fn describe(
+pub(super) fn describe(
     found: &ExtractedFiles,
     input: &mut dyn SeekRead,
 ) -> Result<ArtifactRecord, ArchiveFault> {
@@ -62,7 +62,7 @@ pub(crate) fn describe(
 }
 
 /// Parses a version as npm does before it publishes: without a leading `v` and without build metadata.
-pub(crate) fn clean_version(text: &str) -> Option<Version> {
+pub(super) fn clean_version(text: &str) -> Option<Version> {
     let version = Version::parse(text.trim().trim_start_matches(['=', 'v'])).ok();
     version
         .filter(|_| text.len() <= MAX_NAME_BYTES)

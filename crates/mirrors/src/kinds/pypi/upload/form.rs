@@ -2,13 +2,14 @@
 //!
 //! The body may be passed on to an index afterwards, so any syntax in which another parser could find another name is refused.
 use std::collections::BTreeSet;
-use std::io::BufRead;
+use std::io::{BufRead, Write};
 
 use memchr::memmem;
 
 use crate::digest::{Algorithm, Digest};
 use crate::kinds::pypi::names::{normalize_name, parse_archive_name};
 use crate::preset::uploads::error::PackageError;
+use crate::preset::uploads::reader::UploadRequest;
 use crate::preset::uploads::upload::Upload;
 use crate::record::RecordKind;
 
@@ -19,20 +20,20 @@ const MAX_TEXT_BYTES: usize = 4 << 10;
 const READ_BYTES: usize = 64 << 10;
 const MALFORMED: PackageError = PackageError::Request("its form is malformed or cut off");
 
-/// Reads all of `body`. Calls `check_name` with each project that the form names, before it reads on.
-pub fn read_python_upload<E: From<PackageError>>(
-    content_type: &str,
-    body: &mut dyn BufRead,
-    check_name: &mut dyn FnMut(&str) -> Result<(), E>,
-) -> Result<Upload, E> {
-    let mut form = Form::open(content_type, body)?;
+pub(super) fn read(request: UploadRequest<'_>) -> Result<Upload, PackageError> {
+    let UploadRequest { content_type, body, output, accepts_name, .. } = request;
+    let mut form = Form::open(content_type, body, output)?;
     let mut upload = Upload::new(RecordKind::PyPi);
     let mut used_fields = BTreeSet::new();
     while let Some((field, file_name)) = form.next_part()? {
         let mut add_name = |name: Option<String>| {
             let name =
                 name.ok_or(PackageError::Request("a name in it is not that of a project"))?;
-            check_name(&name).map(|()| _ = upload.names.insert(name))
+            if !accepts_name(&name) {
+                return Err(PackageError::Request("a name in it is refused"));
+            }
+            upload.names.insert(name);
+            Ok(())
         };
         if let Some(file_name) = &file_name {
             let archive_name = file_name.strip_suffix(".asc").unwrap_or(file_name);
@@ -56,17 +57,19 @@ pub fn read_python_upload<E: From<PackageError>>(
             }
         }
         if !used_fields.insert(field) {
-            return Err(PackageError::Request("its form has a field twice").into());
+            return Err(PackageError::Request("its form has a field twice"));
         }
     }
     if upload.file_name.is_empty() {
-        return Err(PackageError::Request("its form has no file in the field content").into());
+        return Err(PackageError::Request("its form has no file in the field content"));
     }
     Ok(upload)
 }
 
 struct Form<'a> {
     body: &'a mut dyn BufRead,
+    /// Gets all bytes that are read.
+    copy: &'a mut dyn Write,
     /// The bytes that are read but not consumed.
     buffer: Vec<u8>,
     /// The number of consumed bytes.
@@ -77,7 +80,11 @@ struct Form<'a> {
 
 impl<'a> Form<'a> {
     /// Reads through the first boundary.
-    fn open(content_type: &str, body: &'a mut dyn BufRead) -> Result<Self, PackageError> {
+    fn open(
+        content_type: &str,
+        body: &'a mut dyn BufRead,
+        copy: &'a mut dyn Write,
+    ) -> Result<Self, PackageError> {
         let Some([("boundary", boundary)]) = parameters(content_type, "multipart/form-data")
             .map(|all| all.into_iter().filter(|(name, _)| *name != "charset").collect::<Vec<_>>())
             .and_then(|rest| <[_; 1]>::try_from(rest).ok())
@@ -85,7 +92,7 @@ impl<'a> Form<'a> {
             return Err(PackageError::Request("it is no multipart/form-data with a boundary"));
         };
         let delimiter = format!("\r\n--{boundary}").into_bytes();
-        let mut form = Self { body, buffer: Vec::new(), offset: 0, delimiter, part_count: 0 };
+        let mut form = Self { body, copy, buffer: Vec::new(), offset: 0, delimiter, part_count: 0 };
         let preamble = form.text_before(format!("--{boundary}").as_bytes())?;
         if preamble.trim().is_empty() { Ok(form) } else { Err(MALFORMED) }
     }
@@ -146,6 +153,7 @@ impl<'a> Form<'a> {
     fn fill(&mut self) -> Result<bool, PackageError> {
         let available = self.body.fill_buf()?;
         let len = available.len().min(READ_BYTES);
+        self.copy.write_all(&available[..len])?;
         self.buffer.extend_from_slice(&available[..len]);
         self.body.consume(len);
         Ok(len > 0)

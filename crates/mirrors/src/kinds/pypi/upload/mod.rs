@@ -1,3 +1,59 @@
 //! The requests with which uv, twine and Poetry publish a file.
-pub(crate) mod distribution;
-pub(crate) mod form;
+mod distribution;
+mod form;
+
+use http::Method;
+
+use self::distribution::{SOURCE_METADATA, WHEEL_METADATA, is_source_metadata, is_wheel_metadata};
+use super::preset::PyPi;
+use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, is_zip};
+use crate::preset::uploads::error::{ArchiveFault, PackageError};
+use crate::preset::uploads::reader::{PackageWrite, UploadReader, UploadRequest};
+use crate::preset::uploads::upload::Upload;
+use crate::record::ArtifactRecord;
+
+impl UploadReader for PyPi {
+    fn takes_forms(&self) -> bool {
+        true
+    }
+
+    fn write_at(&self, method: &Method, _path: &str, _query: Option<&str>) -> Option<PackageWrite> {
+        (!method.is_safe()).then_some(PackageWrite::Form)
+    }
+
+    fn read(&self, request: UploadRequest<'_>) -> Result<Upload, PackageError> {
+        form::read(request)
+    }
+
+    fn is_metadata(&self, file_name: &str, path: &str) -> bool {
+        if is_wheel(file_name) { is_wheel_metadata(path) } else { is_source_metadata(path) }
+    }
+
+    fn describe(
+        &self,
+        file_name: &str,
+        found: &ExtractedFiles,
+        input: &mut dyn SeekRead,
+    ) -> Result<Option<ArtifactRecord>, ArchiveFault> {
+        // A project may also have the metadata of npm. Only npm's tools call the top folder `package`.
+        if !is_zip(file_name) && found.iter().all(|(path, _)| path.starts_with("package/")) {
+            return Ok(None);
+        }
+        let metadata_name = if is_wheel(file_name) { WHEEL_METADATA } else { SOURCE_METADATA };
+        distribution::describe(file_name, metadata_name, found, input).map(Some)
+    }
+
+    fn is_same_version(&self, stated: &str, recorded: &str) -> bool {
+        distribution::is_same_version(stated, recorded)
+    }
+
+    fn stamp(&self, record: &mut ArtifactRecord, time: &str) {
+        for file in &mut record.files {
+            file.upload_time.get_or_insert_with(|| time.to_owned());
+        }
+    }
+}
+
+fn is_wheel(file_name: &str) -> bool {
+    file_name.rsplit('.').next() == Some("whl")
+}

@@ -5,6 +5,7 @@ use http::{HeaderValue, Response, StatusCode};
 use hyper::ext::ReasonPhrase;
 use serde_json::Value;
 use straightway_mirrors::package::PackageError;
+use straightway_proxy::Route;
 
 use crate::http::body::Body;
 use crate::http::problem::Problem;
@@ -19,8 +20,8 @@ pub(super) fn published() -> Response<Body> {
     response
 }
 
-/// Repeats the message in the field `error`, which npm and Yarn print, and for Python in the reason phrase, which twine prints.
-pub(super) fn refused(problem: Problem, is_python: bool) -> Response<Body> {
+/// Repeats the message in the field `error`, which npm and Yarn print, and for a form in the reason phrase, which twine prints.
+pub(super) fn refused(problem: Problem, is_form: bool) -> Response<Body> {
     let detail = problem.clone().into_detail();
     let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
     let reason: String = detail.chars().take(MAX_REASON_CHARS).map(printable).collect();
@@ -29,16 +30,17 @@ pub(super) fn refused(problem: Problem, is_python: bool) -> Response<Body> {
         document["error"] = detail.into();
         Body::from(Bytes::from(document.to_string()))
     });
-    if is_python && let Ok(reason) = ReasonPhrase::try_from(reason) {
+    if is_form && let Ok(reason) = ReasonPhrase::try_from(reason) {
         response.extensions_mut().insert(reason);
     }
     response
 }
 
 /// Refuses `npm unpublish`, `npm deprecate`, `npm dist-tag` and the like.
-pub(super) fn unchangeable(name: &str) -> Problem {
+pub(super) fn unchangeable(route: &Route, name: &str) -> Problem {
+    let kind = route.preset().map_or("", |preset| preset.about().name);
     let detail = format!(
-        "{name} is an own package of this mirror, which npm can only publish, view and install; publish a new version, or remove one with straightway rm npm:{name}@VERSION"
+        "{name} is an own package of this mirror, which {kind} can only publish, view and install; publish a new version, or remove one with straightway rm {kind}:{name}@VERSION"
     );
     Problem::new(StatusCode::FORBIDDEN, detail)
 }

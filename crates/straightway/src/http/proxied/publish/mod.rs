@@ -11,13 +11,14 @@ use std::sync::Arc;
 use futures_util::TryStreamExt as _;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{Extensions, Method, Response, StatusCode};
+use http::{Extensions, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
-use percent_encoding::percent_decode_str;
-use straightway_mirrors::UpstreamLocation;
-use straightway_mirrors::package::{PackageError, read_npm_upload, read_python_upload};
-use straightway_mirrors::record::{ArtifactRecord, RecordKind};
+use straightway_mirrors::Family;
+use straightway_mirrors::package::{
+    PackageError, PackageWrite, UploadReader, UploadRequest, describe_upload,
+};
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::{Proxy, Route, UploadedNames};
 
 use self::rights::UploadRights;
@@ -30,80 +31,50 @@ use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
 use crate::state::NodeState;
 
-/// A request that may change a package.
-pub(super) enum PackageWrite {
-    /// A form, whose body names the project.
-    PythonUpload,
-    /// The document of this reserved npm package.
-    NpmUpload(String),
-    /// Any other change of this reserved npm package.
-    NpmChange(String),
-}
-
 /// What becomes of a received body.
 enum Received {
     Package(Box<ArtifactRecord>, SpooledRange),
     ForService(UploadedNames, SpooledRange),
 }
 
-impl PackageWrite {
-    /// Classifies a request at a route with own names. `None` leaves it to the proxy, which passes on a write only with a login for the service.
-    pub(super) fn of(route: &Route, parts: &Parts) -> Option<Self> {
-        let preset = route.preset()?;
-        match preset.record_kind()? {
-            RecordKind::PyPi if !parts.method.is_safe() && !is_search(route, parts) => {
-                Some(Self::PythonUpload)
-            }
-            RecordKind::Npm => {
-                let path = parts.uri.path().strip_prefix(&route.settings.path)?.trim_matches('/');
-                // npm begins other changes with such a read, and would report a 404 as a missing package.
-                let begins_change = parts.uri.query() == Some("write=true")
-                    || path.starts_with("-/package/") && path.ends_with("/dist-tags");
-                if parts.method.is_safe() && !begins_change {
-                    return None;
-                }
-                let location = UpstreamLocation { host: None, path: path.to_owned(), query: None };
-                let name = Some(preset.subject(&location)?.repository)
-                    .filter(|name| route.reserves(name))?;
-                if parts.method == Method::PUT && percent_decode_str(path).eq(name.bytes()) {
-                    Some(Self::NpmUpload(name))
-                } else {
-                    Some(Self::NpmChange(name))
-                }
-            }
-            _ => None,
-        }
-    }
+/// A request that may change a package, with the reader of its kind.
+pub(super) type OwnWrite = (&'static dyn UploadReader, PackageWrite);
+
+/// Classifies a request at a route with own names. `None` leaves it to the proxy, which passes on a write only with a login for the service.
+pub(super) fn classify(route: &Route, parts: &Parts) -> Option<OwnWrite> {
+    let uploads = route.family()?.uploads()?;
+    let path = parts.uri.path().strip_prefix(&route.settings.path).unwrap_or_default();
+    let write = uploads.write_at(&parts.method, path, parts.uri.query())?;
+    let may_be_own = write.name().is_none_or(|name| route.reserves(name));
+    (may_be_own && !is_search(route, parts)).then_some((uploads, write))
 }
 
 /// Whether a request may be an upload of an own name that only this module can recognize. The proxy finds the names in paths itself.
 pub(super) fn checks_writes(node: &NodeState, route: &Route, parts: &Parts) -> bool {
     route.has_own_names()
         || !parts.method.is_safe()
-            && is_python_index(route)
+            && takes_forms(route)
             && is_multipart(parts)
             && node.artifacts.may_have_own_names_at(route)
 }
 
 /// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.
 pub(super) fn is_search(route: &Route, parts: &Parts) -> bool {
-    is_python_index(route)
-        && route.looks_read_only(&parts.method, &parts.uri)
-        && !is_multipart(parts)
+    takes_forms(route) && route.looks_read_only(&parts.method, &parts.uri) && !is_multipart(parts)
 }
 
 fn is_multipart(parts: &Parts) -> bool {
     content_type(parts).to_ascii_lowercase().starts_with("multipart/")
 }
 
-/// Appends the slash to a `POST` to the path of a Python index with own names, so that no other route gets the upload.
+/// Appends the slash to a `POST` to the path of a mirror that takes forms and has own names, so that no other route gets the upload.
 pub(in crate::http) fn complete_path(node: &NodeState, parts: &mut Parts) {
     let Some(proxy) = node.proxy() else { return };
     let path = format!("{}/", parts.uri.path());
     let routes = proxy.routes.load();
     if let Ok(Some(route)) = routes.choose(host_of(&parts.uri, &parts.headers), &path)
         && route.settings.path == path
-        && is_python_index(route)
+        && takes_forms(route)
         && checks_writes(node, route, parts)
     {
         let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -117,17 +88,17 @@ pub(in crate::http) fn complete_path(node: &NodeState, parts: &mut Parts) {
 pub(super) async fn handle(
     (exchange, proxy, route): (&Arc<Exchange>, &Arc<Proxy>, Arc<Route>),
     (parts, body): (Parts, RequestBody),
-    write: PackageWrite,
+    (uploads, write): OwnWrite,
     may_forward: Result<(), Problem>,
 ) -> Response<Body> {
     if !body.is_end_stream() {
         // A refusal leaves the body unread.
         exchange.linger();
     }
-    let is_python = matches!(write, PackageWrite::PythonUpload);
+
     let outcome = async {
         let rights = UploadRights::new(exchange.node(), &route, &parts.headers, may_forward);
-        match receive(exchange, &parts, body, write, rights).await? {
+        match receive(exchange, &parts, body, (uploads, write), rights).await? {
             Received::Package(package, archive) => {
                 store::publish(exchange, proxy, &route, &parts, *package, archive).await?;
                 Ok(answer::published())
@@ -137,65 +108,59 @@ pub(super) async fn handle(
             }
         }
     };
-    outcome.await.unwrap_or_else(|problem| answer::refused(problem, is_python))
+    outcome.await.unwrap_or_else(|problem| answer::refused(problem, uploads.takes_forms()))
 }
 
 async fn receive(
     exchange: &Exchange,
     parts: &Parts,
     body: RequestBody,
-    write: PackageWrite,
+    (uploads, write): OwnWrite,
     rights: UploadRights,
 ) -> Result<Received, Problem> {
-    match write {
-        PackageWrite::NpmChange(name) => Err(answer::unchangeable(&name)),
-        PackageWrite::NpmUpload(name) => {
-            rights.check_name(&name)?;
-            let spool = Spool::admit(exchange.node(), &body, true).await?;
-            spool.fill(exchange, body, move |body, spool| read_npm(&name, body, spool)).await
-        }
-        PackageWrite::PythonUpload => {
-            rights.check_any()?;
-            let spool = Spool::admit(exchange.node(), &body, rights.may_publish()).await?;
-            let content_type = content_type(parts).to_owned();
-            let read = move |body: &mut dyn BufRead, spool: SpoolWriter| {
-                read_python(&content_type, &rights, body, spool)
-            };
-            spool.fill(exchange, body, read).await
-        }
+    match &write {
+        PackageWrite::Change(name) => return Err(answer::unchangeable(&rights.route, name)),
+        PackageWrite::Upload(name) => rights.check_name(name)?,
+        PackageWrite::Form => rights.check_any()?,
     }
-}
-
-fn read_npm(
-    name: &str,
-    body: &mut dyn BufRead,
-    mut spool: SpoolWriter,
-) -> Result<Received, Problem> {
-    let upload = match read_npm_upload(name, body, &mut spool) {
-        Err(PackageError::NoTarball) => return Err(answer::unchangeable(name)),
-        result => result?,
+    let spool = Spool::admit(exchange.node(), &body, rights.may_publish()).await?;
+    let content_type = content_type(parts).to_owned();
+    let read = move |body: &mut dyn BufRead, spool: SpoolWriter| {
+        read_upload(uploads, write.name(), &content_type, &rights, body, spool)
     };
-    let mut archive = spool.finish()?;
-    Ok(Received::Package(Box::new(upload.describe(&mut archive)?), archive))
+    spool.fill(exchange, body, read).await
 }
 
-/// Holds the whole form, because a name may follow the file, and the service must get nothing before all names are known.
-fn read_python(
+/// Holds the whole of a form, because a name may follow the file, and the service must get nothing before all names are known.
+fn read_upload(
+    uploads: &dyn UploadReader,
+    name: Option<&str>,
     content_type: &str,
     rights: &UploadRights,
     body: &mut dyn BufRead,
     mut spool: SpoolWriter,
 ) -> Result<Received, Problem> {
     let mut names = BTreeSet::new();
-    let upload = read_python_upload(content_type, &mut spool.copying(body), &mut |name| {
+    let mut permission = Ok(());
+    let accepts_name = &mut |name: &str| {
         names.insert(name.to_owned());
-        rights.check_name(name)
-    })?;
-    if !names.iter().any(|name| rights.route.reserves(name)) {
+        permission = rights.check_name(name);
+        permission.is_ok()
+    };
+    let upload =
+        uploads.read(UploadRequest { name, content_type, body, output: &mut spool, accepts_name });
+    permission?;
+    let upload = match (upload, name) {
+        (Err(PackageError::NoTarball), Some(name)) => {
+            return Err(answer::unchangeable(&rights.route, name));
+        }
+        (upload, _) => upload?,
+    };
+    if name.is_none() && !names.iter().any(|name| rights.route.reserves(name)) {
         return Ok(Received::ForService(UploadedNames(names), spool.finish()?));
     }
     let mut archive = spool.finish()?.part(upload.archive.clone());
-    Ok(Received::Package(Box::new(upload.describe(&mut archive)?), archive))
+    Ok(Received::Package(Box::new(describe_upload(upload, &mut archive)?), archive))
 }
 
 async fn pass_on(
@@ -215,8 +180,8 @@ async fn pass_on(
     response.ok_or_else(|| Problem::new(StatusCode::BAD_GATEWAY, "the service's answer is lost"))
 }
 
-fn is_python_index(route: &Route) -> bool {
-    route.preset().is_some_and(|preset| preset.about().name == RecordKind::PyPi.name())
+fn takes_forms(route: &Route) -> bool {
+    route.family().and_then(Family::uploads).is_some_and(UploadReader::takes_forms)
 }
 
 fn content_type(parts: &Parts) -> &str {

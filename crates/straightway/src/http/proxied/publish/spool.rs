@@ -1,6 +1,6 @@
 //! [`Spool`]: holds an upload in a file without a name, so that even a killed process leaves none behind.
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -102,11 +102,6 @@ impl Spool {
 }
 
 impl SpoolWriter {
-    /// Returns a reader of `body` that appends all that it reads.
-    pub(super) fn copying<'a>(&'a mut self, body: &'a mut dyn BufRead) -> impl BufRead + 'a {
-        BufReader::with_capacity(CHUNK_BYTES, CopyingReader { body, spool: self })
-    }
-
     /// Returns all written bytes.
     pub(super) fn finish(self) -> Result<SpooledRange, PackageError> {
         Ok(self.0.into_inner().map_err(io::IntoInnerError::into_error)?)
@@ -249,19 +244,6 @@ impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.fill_buf()?.read(buffer)?;
         self.consume(len);
-        Ok(len)
-    }
-}
-
-struct CopyingReader<'a> {
-    body: &'a mut dyn BufRead,
-    spool: &'a mut SpoolWriter,
-}
-
-impl Read for CopyingReader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let len = self.body.read(buffer)?;
-        self.spool.write_all(&buffer[..len])?;
         Ok(len)
     }
 }

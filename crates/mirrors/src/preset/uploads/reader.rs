@@ -1,0 +1,79 @@
+//! [`UploadReader`]: how the clients of one kind of package publish.
+use std::io::{BufRead, Write};
+
+use http::Method;
+
+use super::account::AccountRequest;
+use super::archive::{ExtractedFiles, SeekRead};
+use super::error::{ArchiveFault, PackageError};
+use super::upload::Upload;
+use crate::record::ArtifactRecord;
+
+/// Reads the requests that publish packages of one kind, and the archives in them.
+pub trait UploadReader: Sync {
+    /// Whether an upload is a multipart form, which names its package only in its body.
+    fn takes_forms(&self) -> bool;
+
+    /// Classifies a request for `path` below the mirror. `None` if it changes no package.
+    fn write_at(&self, method: &Method, path: &str, query: Option<&str>) -> Option<PackageWrite>;
+
+    /// Classifies a write whose path or body may hold a password or a token.
+    fn account_request(&self, _path: &str) -> Option<Box<dyn AccountRequest>> {
+        None
+    }
+
+    /// Reads all of an upload's body.
+    fn read(&self, request: UploadRequest<'_>) -> Result<Upload, PackageError>;
+
+    /// Whether the file at `path` in the archive `file_name` may describe a package of this kind.
+    fn is_metadata(&self, file_name: &str, path: &str) -> bool;
+
+    /// Describes the archive `input`, in which [`Self::is_metadata`] has `found` these files. `None` if it is of another kind.
+    fn describe(
+        &self,
+        file_name: &str,
+        found: &ExtractedFiles,
+        input: &mut dyn SeekRead,
+    ) -> Result<Option<ArtifactRecord>, ArchiveFault>;
+
+    /// Whether the version that a client has `stated` is the `recorded` one.
+    fn is_same_version(&self, stated: &str, recorded: &str) -> bool;
+
+    /// Gives `time` to the parts of `record` that clients want dated, unless they have a date.
+    fn stamp(&self, record: &mut ArtifactRecord, time: &str);
+}
+
+/// A request that may change a package.
+#[derive(Debug)]
+pub enum PackageWrite {
+    /// A form, whose body names the package.
+    Form,
+    /// An upload of this package.
+    Upload(String),
+    /// Any other change of this package.
+    Change(String),
+}
+
+/// An upload that is to be read.
+pub struct UploadRequest<'a> {
+    /// The package that the path names.
+    pub name: Option<&'a str>,
+    /// The value of `Content-Type`.
+    pub content_type: &'a str,
+    /// The request's body.
+    pub body: &'a mut dyn BufRead,
+    /// Gets the archive. It gets all of a form, which may have to be passed on.
+    pub output: &'a mut dyn Write,
+    /// Is called with each package that a form names, before the reader goes on. The upload fails if it returns false.
+    pub accepts_name: &'a mut dyn FnMut(&str) -> bool,
+}
+
+impl PackageWrite {
+    /// The package that the path names.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Form => None,
+            Self::Upload(name) | Self::Change(name) => Some(name),
+        }
+    }
+}
