@@ -2,6 +2,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
+use straightway_mirrors::PRESETS;
 
 /// The text that replaces a secret.
 const PLACEHOLDER: &str = "REDACTED";
@@ -21,45 +22,15 @@ const SECRET_NAME_PARTS: [&str; 10] = [
 /// A query parameter's value is redacted if its whole name is in this list.
 const SECRET_NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
-/// Path fragments that identify a conda channel URL.
-const CONDA_PATH_MARKERS: [&str; 9] = [
-    "/noarch/",
-    "/linux-64/",
-    "/linux-aarch64/",
-    "/osx-64/",
-    "/osx-arm64/",
-    "/win-64/",
-    "/repodata",
-    "/channeldata",
-    ".conda",
-];
-/// The endpoints of npm that are followed by a token, as in `npm logout`.
-const NPM_TOKEN_FOLDERS: [&str; 2] = ["/-/user/token/", "/-/npm/v1/tokens/token/"];
 
-/// Redacts the user and password, the token of conda or npm, and secret query values in a URL or request target. Borrows `url` if it has no secrets.
+/// Redacts the user and password, a token in the path, and secret query values in a URL or request target. Borrows `url` if it has no secrets.
 pub fn redacted(url: &str) -> Cow<'_, str> {
-    for folder in NPM_TOKEN_FOLDERS {
-        if let Some((before, _)) = url.split_once(folder) {
-            return Cow::Owned(format!("{}{folder}{PLACEHOLDER}", redact_login_and_query(before)));
-        }
-    }
-    match split_at_conda_token(url) {
+    match PRESETS.iter().find_map(|preset| preset.family().package()?.split_at_token(url)) {
         Some((before, after)) => Cow::Owned(
-            redact_login_and_query(&format!("{before}/t/{PLACEHOLDER}{after}")).into_owned(),
+            redact_login_and_query(&format!("{before}{PLACEHOLDER}{after}")).into_owned(),
         ),
         None => redact_login_and_query(url),
     }
-}
-
-/// Returns the parts of a conda URL before and after `/t/TOKEN`. Returns `None` for URLs that do not look like conda's, because `/t/` can
-/// also be an ordinary folder, as in Debian's pool.
-fn split_at_conda_token(url: &str) -> Option<(&str, &str)> {
-    let (before, rest) = url.split('?').next()?.split_once("/t/")?;
-    let (token, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let is_conda_url = before.contains("conda")
-        || CONDA_PATH_MARKERS.into_iter().any(|marker| after.contains(marker));
-    (is_conda_url && !token.is_empty())
-        .then(|| (before, &url[before.len() + "/t/".len() + token.len()..]))
 }
 
 fn redact_login_and_query(url: &str) -> Cow<'_, str> {

@@ -12,10 +12,34 @@ use crate::ties::IndexRelations;
 /// File name suffixes of conda's index formats, in the order in which clients try them.
 const INDEX_SUFFIXES: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
 
+/// Path fragments that identify a conda channel URL.
+const CHANNEL_PATH_MARKERS: [&str; 9] = [
+    "/noarch/",
+    "/linux-64/",
+    "/linux-aarch64/",
+    "/osx-64/",
+    "/osx-arm64/",
+    "/win-64/",
+    "/repodata",
+    "/channeldata",
+    ".conda",
+];
+
 #[derive(Debug)]
 pub(crate) struct Conda;
 
-impl PackageKind for Conda {}
+impl PackageKind for Conda {
+    /// The token follows `/t/`. A URL that does not look like conda's has none, because `/t/` can also be an ordinary folder, as in
+    /// Debian's pool.
+    fn split_at_token<'a>(&self, url: &'a str) -> Option<(&'a str, &'a str)> {
+        let (before, rest) = url.split('?').next()?.split_once("/t/")?;
+        let (token, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let is_conda_url = before.contains("conda")
+            || CHANNEL_PATH_MARKERS.into_iter().any(|marker| after.contains(marker));
+        let start = before.len() + "/t/".len();
+        (is_conda_url && !token.is_empty()).then(|| (&url[..start], &url[start + token.len()..]))
+    }
+}
 
 impl Preset for Conda {
     fn about(&self) -> &'static PresetInfo {

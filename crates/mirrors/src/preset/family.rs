@@ -57,6 +57,11 @@ pub trait PackageKind: Preset {
         None
     }
 
+    /// If this kind's clients have put a token into the path of `url`, returns the parts before and after it. `url` may be of any route.
+    fn split_at_token<'a>(&self, _url: &'a str) -> Option<(&'a str, &'a str)> {
+        None
+    }
+
     /// How installers choose among the files of a version. `None` if there is no choice, for a lock or for `--include`.
     fn builds(&self) -> Option<&'static dyn BuildRules> {
         None

@@ -25,6 +25,9 @@ const ABBREVIATED_TYPE: &str = "application/vnd.npm.install-v1+json";
 const ACCEPT_ABBREVIATED: &str =
     "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
 
+/// The endpoints of npm that are followed by a token, as in `npm logout`.
+const TOKEN_FOLDERS: [&str; 2] = ["/-/user/token/", "/-/npm/v1/tokens/token/"];
+
 #[derive(Debug)]
 pub(crate) struct Npm;
 
@@ -65,6 +68,12 @@ impl PackageKind for Npm {
 
     fn locks(&self) -> &'static [&'static dyn LockReader] {
         lock::READERS
+    }
+
+    fn split_at_token<'a>(&self, url: &'a str) -> Option<(&'a str, &'a str)> {
+        let before =
+            TOKEN_FOLDERS.iter().find_map(|folder| url.get(..url.find(folder)? + folder.len()));
+        Some((before?, ""))
     }
 
     fn uploads(&self) -> Option<&'static dyn UploadReader> {
