@@ -24,10 +24,25 @@ pub struct ClientSetup {
 pub enum ClientSetting {
     /// Environment variables with their values, which are not quoted.
     Variables(Vec<(&'static str, String)>),
-    /// The key in `.npmrc` whose value is the token. It contains the mirror's URL, so it is not valid as the name of a shell variable.
-    NpmrcKey(String),
+    /// A login that clients read only from a file.
+    File(LoginFile),
     /// An instruction for a client that no variable can configure. It never contains the token.
     Manual(String),
+}
+
+/// A file with one line, `KEY=TOKEN`.
+#[derive(Debug)]
+pub struct LoginFile {
+    /// The key whose value is the token. It contains the mirror's URL, so it is not valid as the name of a shell variable.
+    pub key: String,
+    /// The file's extension. After a dot, it is also the usual name of such a file.
+    pub extension: &'static str,
+    /// The variable that names the file.
+    pub path_variable: &'static str,
+    /// The variable from which the file takes the token.
+    pub token_variable: &'static str,
+    /// The clients that read the file, for a message.
+    pub clients: &'static str,
 }
 
 /// The token in the variables of a [`ClientSetup`].
@@ -63,7 +78,9 @@ impl fmt::Display for ClientSetting {
                 let pairs = variables.iter().map(|(name, value)| format!("{name}={value}"));
                 f.write_str(&pairs.collect::<Vec<_>>().join(" "))
             }
-            Self::NpmrcKey(key) => write!(f, "in .npmrc: {key}=${{TOKEN}}"),
+            Self::File(LoginFile { key, extension, .. }) => {
+                write!(f, "in .{extension}: {key}=${{TOKEN}}")
+            }
             Self::Manual(instruction) => f.write_str(instruction),
         }
     }

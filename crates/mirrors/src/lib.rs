@@ -37,7 +37,7 @@ mod subject;
 mod ties;
 mod xet;
 
-pub use client_setup::{ClientSetting, ClientSetup, ClientToken};
+pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
     DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,

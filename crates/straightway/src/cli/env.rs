@@ -1,5 +1,5 @@
 //! `env`: prints the settings of all clients as a script for a POSIX shell.
-mod npmrc;
+mod login_file;
 mod script;
 
 use std::io;
@@ -63,10 +63,10 @@ impl EnvArgs {
         if !answer.is_complete {
             warn("some mirrors are left out; give a token that may read them with --token-file");
         }
-        if let Some(line) = script.npmrc_line() {
-            match npmrc::save(&line) {
-                Ok(file) => script.set(npmrc::VARIABLE, absolute_text(&file)?),
-                Err(error) => warn(&format!("npm and pnpm get no login: {error}")),
+        for login in script.take_login_files() {
+            match login_file::save(&login) {
+                Ok(file) => script.set(login.path_variable, absolute_text(&file)?),
+                Err(error) => warn(&format!("{} get no login: {error}", login.clients)),
             }
         }
         if global.json {

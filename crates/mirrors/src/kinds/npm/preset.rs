@@ -4,7 +4,9 @@ use http::Response;
 use super::lock;
 use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
 use super::table::{document_reader, search_tarball};
-use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
+use crate::client_setup::{
+    ClientSetting, ClientSetup, ClientToken, LoginFile, plain_http_authority,
+};
 use crate::document::Rewrite;
 use crate::path::{file_name, percent_decode};
 use crate::preset::locks::reader::LockReader;
@@ -106,7 +108,15 @@ impl Preset for Npm {
         let pnpm_login =
             serde_json::json!({ format!("{url}/"): { "@": { "authToken": token.text() } } });
         let login = vec![
-            ClientSetting::NpmrcKey(key.clone()),
+            // npm and pnpm send a token only if its key contains the registry's URL. The file takes the place of their global one, which
+            // leaves `~/.npmrc` in force.
+            ClientSetting::File(LoginFile {
+                key: key.clone(),
+                extension: "npmrc",
+                path_variable: "npm_config_globalconfig",
+                token_variable: "NPM_MIRROR_TOKEN",
+                clients: "npm and pnpm",
+            }),
             ClientSetting::variable("pnpm_config__auth", pnpm_login.to_string()),
             ClientSetting::variable("NPM_MIRROR_TOKEN", token.text()),
             // Yarn's variables for a login hold for all registries, so they would send the token to others.

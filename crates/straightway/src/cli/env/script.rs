@@ -2,14 +2,11 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use straightway_mirrors::{ClientSetting, ClientToken, Preset, find_preset};
+use straightway_mirrors::{ClientSetting, ClientToken, LoginFile, Preset, find_preset};
 
 use crate::cli::output::escape_controls;
 use crate::config::settings::Secret;
 use crate::mirror_list::ReadableMirror;
-
-/// The variable from which the generated `.npmrc` takes the token.
-const NPM_TOKEN_VARIABLE: &str = "NPM_MIRROR_TOKEN";
 
 /// The settings of all clients. This is also the output of `--json`.
 #[derive(Default, Serialize)]
@@ -18,7 +15,7 @@ pub(super) struct Script {
     /// The settings that the user has to make. They never contain the token.
     comments: Vec<String>,
     #[serde(skip)]
-    npmrc_key: Option<String>,
+    login_files: Vec<LoginFile>,
 }
 
 impl Script {
@@ -54,9 +51,9 @@ impl Script {
         self.variables.insert(name, value);
     }
 
-    /// The line that npm and pnpm need in a file, if their mirror needs a token.
-    pub(super) fn npmrc_line(&self) -> Option<String> {
-        Some(format!("{}=${{{NPM_TOKEN_VARIABLE}}}", self.npmrc_key.as_ref()?))
+    /// Takes the files that the clients of mirrors with a token need.
+    pub(super) fn take_login_files(&mut self) -> Vec<LoginFile> {
+        std::mem::take(&mut self.login_files)
     }
 
     /// The lines for a shell. `eval $(...)` without quotes joins them, so each command ends with a semicolon, and all comments come last.
@@ -84,7 +81,7 @@ impl Script {
         for setting in setup.address.into_iter().chain(login) {
             match setting {
                 ClientSetting::Variables(variables) => self.variables.extend(variables),
-                ClientSetting::NpmrcKey(key) => self.npmrc_key = Some(key),
+                ClientSetting::File(file) => self.login_files.push(file),
                 ClientSetting::Manual(instruction) => instructions.push(instruction),
             }
         }
