@@ -56,8 +56,9 @@ pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::NameError;
 pub use preset::{
-    ArtifactName, Client, Family, InstallRules, Origin, PackageKind, Preset, PresetInfo,
-    UpstreamLocation, UpstreamService,
+    ArtifactName, Client, DocumentNeed, Family, FurtherDocument, InstallRules, Origin, PackageKind,
+    PathRole, Preset, PresetInfo, ReleaseRules, SelectError, SelectedFile, Selection,
+    UpstreamLocation, UpstreamService, WantedVersion,
 };
 pub use read_only::ReadOnlyPost;
 pub use releases::{

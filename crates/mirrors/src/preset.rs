@@ -2,6 +2,8 @@
 mod family;
 pub(crate) mod locks;
 mod name;
+mod release_rules;
+mod selection;
 pub(crate) mod uploads;
 
 use std::fmt;
@@ -11,6 +13,11 @@ use percent_encoding::percent_decode_str;
 
 pub use self::family::{Family, InstallRules, PackageKind};
 pub use self::name::ArtifactName;
+pub use self::release_rules::{PathRole, ReleaseRules};
+pub(crate) use self::selection::order_by_key;
+pub use self::selection::{
+    DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection, WantedVersion,
+};
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;

@@ -34,7 +34,7 @@ pub struct Resource {
     pub accept: &'static str,
     /// The expected digest of the body, if the path contains one.
     pub digest: Option<Digest>,
-    /// True if the upstream URL can only be found through [lookups](crate::Preset::lookups) in an index.
+    /// True if the upstream URL can only be found through an [index](crate::PackageKind::index_paths).
     pub is_located_by_index: bool,
     /// True if the path only matched a catch-all pattern, such as any HTML file, and so may be an unrelated page on the origin. The node
     /// must not use the operator's credentials to expose such a page to all clients.

@@ -8,9 +8,9 @@ use straightway_mirrors::bundle::{
     AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutPart, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
 use straightway_mirrors::record::{
-    ArtifactRecord, PageExcerpt, RecordKind, RecordedFile, StoredPage, choose_pages,
+    ArtifactRecord, PageExcerpt, RecordedFile, StoredPage, choose_pages,
 };
-use straightway_mirrors::{Algorithm, Digest, Family};
+use straightway_mirrors::{Algorithm, Digest, Family, ReleaseRow};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
     BundleOperator, EntrySelector, FoundBody, HolderCall, HolderClient, TransferError,
@@ -191,16 +191,16 @@ impl ArtifactReader {
         let earlier_records = artifact.records.clone();
         let withdrawn_files = artifact.withdrawn_files.clone();
         spawn_blocking(move || {
+            let stored_names: BTreeSet<_> =
+                files.iter().map(|(_, file)| file.name.clone()).collect();
             let pages = choose_pages(&record, &files, pages);
             let mut records = rules.describe(record, files, &pages, &earlier_records);
             records.iter_mut().for_each(ArtifactRecord::clear_readers);
-            for record in &mut records {
-                // The only file of npm may be stored under another name.
-                let is_npm = record.kind == RecordKind::Npm;
-                for file in &mut record.files {
-                    file.is_withdrawn = withdrawn_files.contains(&file.name)
-                        || is_npm && !withdrawn_files.is_empty();
-                }
+            for file in records.iter_mut().flat_map(|record| &mut record.files) {
+                // A record may give the only file of a version its usual name.
+                let is_renamed = !stored_names.contains(&file.name);
+                file.is_withdrawn = withdrawn_files.contains(&file.name)
+                    || is_renamed && !withdrawn_files.is_empty();
             }
             (records, sources)
         })
@@ -295,10 +295,13 @@ impl ArtifactReader {
         pages: &mut Vec<StoredPage>,
         mut remaining_bytes: u64,
     ) {
-        let locations: BTreeSet<_> = pages
-            .iter()
-            .map(|page| (page.path.clone(), page.first_tarball().map(str::to_owned)))
-            .collect();
+        // A link reveals the host name by which the client has reached the node.
+        let first_link = |page: &StoredPage| {
+            let table = artifact.name.kind.family().index_reader(&page.path)?.read(&page.bytes)?;
+            table.rows().find_map(ReleaseRow::link).filter(|link| link.contains("://"))
+        };
+        let locations: BTreeSet<_> =
+            pages.iter().map(|page| (page.path.clone(), first_link(page))).collect();
         for (path, link) in locations {
             for request in site.anonymous_requests(&path, link.as_deref()) {
                 let body = self

@@ -108,22 +108,25 @@ fn page_heads<'a>(
     repository: &StoredRepository,
     responses: impl Iterator<Item = (&'a StoredKey, &'a ProbeResult)>,
 ) -> Arc<[PageHead]> {
-    let kind = repository.preset.record_kind();
+    let Some((kind, rules)) = repository
+        .preset
+        .family()
+        .package()
+        .zip(repository.preset.record_kind().map(RecordKind::rules))
+    else {
+        return Arc::default();
+    };
+    let usual_page = kind.page_of(&repository.name).map(|page| page.path).unwrap_or_default();
+    let usual_page = format!("{}{usual_page}", kind.index_folder().unwrap_or_default());
+    let plain = |path: &str| path.to_ascii_lowercase().replace("%2f", "/").replace("%40", "@");
     let mut pages = Vec::new();
     for (key, result) in responses.filter(|(key, _)| key.form() == KeyForm::Whole) {
         let path = repository.path_of(key);
-        // npm's `NAME/TAG` has one version only.
-        let is_page = match kind {
-            Some(RecordKind::Npm) => {
-                path.to_ascii_lowercase().replace("%2f", "/").replace("%40", "@")
-                    == repository.name.to_ascii_lowercase()
-            }
-            Some(kind) => kind.rules().page(&repository.name, &path).is_some(),
-            None => false,
-        };
         // Any client can store a 404 for an index that never had the project.
-        let is_main =
-            kind == Some(RecordKind::Npm) || path == format!("simple/{}/", repository.name);
+        let is_main = plain(&path) == plain(&usual_page);
+        // With one index, any other page has one version only.
+        let is_page = is_main
+            || kind.index_folder().is_some() && rules.page(&repository.name, &path).is_some();
         if is_page && (result.is_found || is_main && result.gone_ms.is_some()) {
             pages.push(PageHead {
                 key: key.key.clone(),

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Uri};
 use serde::de::DeserializeOwned;
+use straightway_mirrors::Digest;
 use straightway_mirrors::lock::WheelGap;
-use straightway_mirrors::{Digest, Preset, ReleaseTable};
 
 use super::error::WarmError;
 use super::indexes::IndexPlan;
@@ -106,15 +106,6 @@ impl WantedResponse {
 }
 
 impl FetchedDocument {
-    /// Reads the document as an index of a mirror of this `kind`.
-    pub(super) fn table(&self, kind: &dyn Preset) -> Result<ReleaseTable, WarmError> {
-        let table =
-            kind.family().index_reader(&self.path).and_then(|reader| reader.read(&self.bytes));
-        table.ok_or_else(|| {
-            WarmError::unusable(&self.path, "lists more files than the node can read")
-        })
-    }
-
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, WarmError> {
         serde_json::from_slice(&self.bytes).map_err(|error| {
             let reason =

@@ -1,13 +1,18 @@
 //! Searches the indexes or registries of a package for its version.
-use straightway_mirrors::ArtifactName;
+use serde::de::IgnoredAny;
 use straightway_mirrors::lock::LockedPackage;
+use straightway_mirrors::{
+    ArtifactName, DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection,
+    WantedVersion,
+};
 
 use super::error::WarmError;
-use super::listing::TargetLister;
-use super::{npm, pypi};
+use super::listing::{TargetLister, WantedResponse};
+use super::requests::ClientRequest;
+use super::target::encode_request_target;
 use crate::lock::default_index;
 
-/// Adds the files of a Python or npm package to `lister`, from the first index that has the version. Returns the resolved version.
+/// Adds the files of a package to `lister`, from the first index that has the version. Returns the resolved version.
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,
@@ -25,11 +30,7 @@ pub(super) async fn list(
         let is_default = *index == default_index(name.kind, mirror_path);
         lister.mirror_path = if is_default { mirror_path } else { "/" };
         lister.wanted_responses.clear();
-        let result = if name.kind.about().name == "pypi" {
-            pypi::list(lister, index, name, locked_package).await
-        } else {
-            npm::list(lister, index, name, locked_package).await
-        };
+        let result = list_in(lister, &WantedVersion { name, locked: locked_package, index }).await;
         // Try the next index only if the package is absent, or if the lock file's hashes will verify it. After any other failure, the next
         // index could supply an attacker's package of the same name.
         let priority = match &result {
@@ -54,4 +55,77 @@ pub(super) async fn list(
     Err(refusal.or(failure.map(|(_, error)| error)).unwrap_or_else(|| {
         WarmError::unusable(&name.to_string(), "has no index; name one with --index")
     }))
+}
+
+/// Reproduces the requests with which clients install the `wanted` version from one index. Returns the resolved version.
+async fn list_in(
+    lister: &mut TargetLister<'_>,
+    wanted: &WantedVersion<'_>,
+) -> Result<String, WarmError> {
+    let name = wanted.name;
+    let kind = name.kind.family().package();
+    let page = kind.and_then(|kind| kind.page_of(&encode_request_target(&name.repository)));
+    let Some((kind, page)) = kind.zip(page) else {
+        return Err(WarmError::unusable(&name.to_string(), "cannot be warmed"));
+    };
+    let request = lister.build_get(format!("{}{}", wanted.index, page.path));
+    let document = lister
+        .fetch_document(ClientRequest { accept: Some(page.resource.accept), ..request.clone() })
+        .await?;
+    let table = kind.index_reader(&page.path).and_then(|reader| reader.read(&document.bytes));
+    let table = table.ok_or_else(|| {
+        WarmError::unusable(&document.path, "lists more files than the node can read")
+    })?;
+    let Selection { version, mut files, documents } =
+        kind.select(wanted, &table).map_err(|error| match error {
+            SelectError::NotJson => document.json::<IgnoredAny>().err().unwrap_or_else(|| {
+                WarmError::unusable(
+                    &document.path,
+                    "is not the expected JSON; has the node a mirror there?",
+                )
+            }),
+            SelectError::NotInIndex(message) => WarmError::NotInIndex(message),
+            SelectError::Unusable { subject, reason } => WarmError::unusable(&subject, reason),
+        })?;
+    if kind.builds().is_some() {
+        files = lister.options.selection.choose(&name.to_string(), files, |file| &file.name)?;
+        let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
+        lister.wheel_gap = wanted.locked.and_then(|package| package.find_wheel_gap(&names));
+    }
+    let mut responses = Vec::new();
+    for SelectedFile { link, metadata_link, size, allowed_digests, .. } in files {
+        let file_at = |link: &str, size| {
+            Ok::<_, WarmError>(WantedResponse::file(
+                lister.build_get(lister.resolve_link(&document, link)?),
+                size,
+            ))
+        };
+        if let Some(link) = metadata_link {
+            responses.push(WantedResponse { is_file: false, ..file_at(&link, Some(0))? });
+        }
+        responses.push(WantedResponse { allowed_digests, ..file_at(&link, size)? });
+    }
+    for FurtherDocument { accept, need } in documents {
+        fetch_further(lister, ClientRequest { accept, ..request.clone() }, need).await?;
+    }
+    lister.wanted_responses.extend(responses);
+    Ok(version)
+}
+
+async fn fetch_further(
+    lister: &mut TargetLister<'_>,
+    request: ClientRequest,
+    need: DocumentNeed,
+) -> Result<(), WarmError> {
+    match need {
+        DocumentNeed::IfOffered => match lister.fetch_document(request).await {
+            Err(error) if !error.is_client_error() => Err(error),
+            _ => Ok(()),
+        },
+        DocumentNeed::IfAvailable => lister.fetch_optional::<IgnoredAny>(request).await.map(drop),
+        DocumentNeed::ForAnyHost => lister
+            .fetch_document(ClientRequest { is_for_any_host: true, ..request })
+            .await
+            .map(drop),
+    }
 }

@@ -2,10 +2,12 @@
 use super::Preset;
 use super::locks::package::BuildRules;
 use super::locks::reader::LockReader;
+use super::release_rules::ReleaseRules;
+use super::selection::{SelectError, Selection, WantedVersion};
 use super::uploads::reader::UploadReader;
 use crate::install_item::InstallItem;
 use crate::kind::RecordKind;
-use crate::releases::{IndexPath, IndexReader, Search};
+use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search};
 
 /// How a service names and stores what it serves. Shared code branches on this, and never on a kind of package.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +73,41 @@ pub trait PackageKind: Preset {
     fn index_folder(&self) -> Option<&'static str> {
         None
     }
+
+    /// The page that lists all versions of `package`, below an [index's folder](Self::index_folder) and in the form that installers ask for.
+    fn page_of(&self, _package: &str) -> Option<IndexPath> {
+        None
+    }
+
+    /// Chooses from the `table` of [that page](Self::page_of) what clients need in order to install the `wanted` version.
+    ///
+    /// # Errors
+    /// The page has no such version, or not the files that a lock demands.
+    fn select(
+        &self,
+        wanted: &WantedVersion<'_>,
+        _table: &ReleaseTable,
+    ) -> Result<Selection, SelectError> {
+        Err(SelectError::Unusable {
+            subject: wanted.name.to_string(),
+            reason: "cannot be warmed".to_owned(),
+        })
+    }
+
+    /// Returns the positions of `versions` from the lowest to the highest, with every release above all pre-releases.
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        (0..versions.len()).collect()
+    }
+
+    /// If the pages have tags, the one that clients take by default.
+    fn default_tag(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// How a mirror's rules judge single versions. `None` if they can refuse a version only by its path.
+    fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
+        None
+    }
 }
 
 /// Reads the requests with which a client installs packages.
@@ -109,6 +146,11 @@ impl Family {
     /// See [`PackageKind::search_in`].
     pub fn search_in(self, index_path: &str, path: &str, node_path: &str) -> Option<Search> {
         self.package()?.search_in(index_path, path, node_path)
+    }
+
+    /// See [`PackageKind::release_rules`].
+    pub fn release_rules(self) -> Option<&'static dyn ReleaseRules> {
+        self.package()?.release_rules()
     }
 
     /// How the node follows an install, if it can.

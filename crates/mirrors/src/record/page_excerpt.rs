@@ -1,16 +1,15 @@
 //! [`PageExcerpt`]: reduces a streamed package page to a few of its entries, so that it can be parsed in little memory.
-use serde::Deserialize;
+
 use serde_json::json;
 
 use super::RecordKind;
 use crate::document::bounded::{MEMBER_BYTES, max_tree_bytes, tree_bytes};
-use crate::document::html::{HtmlScanner, HtmlToken, attribute};
+use crate::document::html::{HtmlScanner, HtmlToken, escape_html};
 use crate::document::split::{JsonPiece, JsonSplitter};
-use crate::kinds::pypi::link::{escape_html, file_name_of_url, is_anchor};
 
 const MAX_EXCERPT_BYTES: usize = 64 << 20;
 
-/// A version in an npm document, or a file on the page of a Python project.
+/// A version or a file on the page of a package.
 #[derive(Debug)]
 pub struct PageEntry<'a> {
     /// The version's number, or the file's name.
@@ -21,10 +20,23 @@ pub struct PageEntry<'a> {
     pub(crate) text: &'a [u8],
 }
 
+/// How a kind of package finds the entries of its pages.
+#[derive(Debug, Clone, Copy)]
+pub struct PageSyntax {
+    pub(crate) json_entry: fn(JsonPiece<'_>) -> Option<PageEntry<'_>>,
+    /// Takes a tag.
+    pub(crate) html_entry: fn(&[u8]) -> Option<PageEntry<'_>>,
+}
+
+impl PageSyntax {
+    /// The syntax of documents that have no entries.
+    pub(crate) const NONE: Self = Self { json_entry: |_| None, html_entry: |_| None };
+}
+
 /// A page in the format of its source, with all fields of the package, but only with chosen entries.
 #[derive(Debug)]
 pub struct PageExcerpt {
-    kind: RecordKind,
+    syntax: PageSyntax,
     /// `None` until the first byte has shown the format.
     scanner: Option<Scanner>,
     text: Vec<u8>,
@@ -41,27 +53,11 @@ enum Scanner {
     Html(HtmlScanner),
 }
 
-#[derive(Deserialize)]
-struct NpmVersion {
-    dist: NpmDist,
-}
-
-#[derive(Deserialize)]
-struct NpmDist {
-    tarball: String,
-}
-
-#[derive(Deserialize)]
-struct PythonFile {
-    url: String,
-    filename: Option<String>,
-}
-
 impl PageExcerpt {
     /// Begins the excerpt of a page of this kind of package.
     pub fn new(kind: RecordKind) -> Self {
         Self {
-            kind,
+            syntax: kind.rules().page_syntax(),
             scanner: None,
             text: Vec::new(),
             page_bytes: 0,
@@ -72,7 +68,7 @@ impl PageExcerpt {
 
     /// Reads the next bytes of the page, and asks `is_chosen` about each entry that they complete.
     pub fn push(&mut self, bytes: &[u8], mut is_chosen: impl FnMut(PageEntry<'_>) -> bool) {
-        let Self { kind, scanner, text, page_bytes, fields_tree_bytes, entry_tree_bytes } = self;
+        let Self { syntax, scanner, text, page_bytes, fields_tree_bytes, entry_tree_bytes } = self;
         *page_bytes += bytes.len();
         if scanner.is_none() {
             *scanner = bytes.trim_ascii_start().first().map(|first| match first {
@@ -85,7 +81,7 @@ impl PageExcerpt {
         }
         match scanner.as_mut().filter(|_| text.len() <= MAX_EXCERPT_BYTES) {
             Some(Scanner::Json(splitter)) => splitter.push(bytes, |piece| {
-                match json_entry(*kind, piece).map(&mut is_chosen) {
+                match (syntax.json_entry)(piece).map(&mut is_chosen) {
                     Some(false) => return,
                     Some(true) => {
                         *entry_tree_bytes = piece_tree_bytes(piece).max(*entry_tree_bytes);
@@ -96,7 +92,9 @@ impl PageExcerpt {
             }),
             Some(Scanner::Html(scanner)) => scanner.push(bytes, |token| {
                 let HtmlToken::Tag(tag) = token else { return };
-                let Some(entry) = html_entry(tag) else { return text.extend_from_slice(tag) };
+                let Some(entry) = (syntax.html_entry)(tag) else {
+                    return text.extend_from_slice(tag);
+                };
                 // The link may spell the name in another way, so the name follows as text.
                 let name = escape_html(&entry.name);
                 if is_chosen(entry) {
@@ -154,30 +152,4 @@ fn piece_tree_bytes(piece: JsonPiece<'_>) -> usize {
         JsonPiece::Open { .. } => MEMBER_BYTES + tree_bytes(b"{}"),
         JsonPiece::Close { .. } => 0,
     }
-}
-
-fn json_entry(kind: RecordKind, piece: JsonPiece<'_>) -> Option<PageEntry<'_>> {
-    let JsonPiece::Item { parent, name, value: text } = piece else { return None };
-    match (kind, parent, name) {
-        (RecordKind::Npm, "versions", Some(name)) => {
-            let NpmVersion { dist } = serde_json::from_slice(text).ok()?;
-            Some(PageEntry { name: name.to_owned(), link: dist.tarball, text })
-        }
-        (RecordKind::PyPi, "files", None) => {
-            let PythonFile { url, filename } = serde_json::from_slice(text).ok()?;
-            let name = filename.filter(|name| !name.is_empty());
-            Some(PageEntry {
-                name: name.unwrap_or_else(|| file_name_of_url(&url)),
-                link: url,
-                text,
-            })
-        }
-        _ => None,
-    }
-}
-
-fn html_entry(tag: &[u8]) -> Option<PageEntry<'_>> {
-    let link = attribute(tag, "href")?.split('#').next()?.to_owned();
-    let name = file_name_of_url(&link);
-    (is_anchor(tag) && !name.is_empty()).then_some(PageEntry { name, link, text: tag })
 }

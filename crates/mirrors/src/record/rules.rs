@@ -3,8 +3,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::Response;
 
-use super::PageEntry;
 use super::artifact::{ArtifactRecord, RecordedFile};
+use super::{PageEntry, PageRating, PageSyntax, StoredPage};
 use crate::digest::Algorithm;
 
 /// The rules for the names, paths and metadata documents of one artifact kind. All paths are percent-encoded and relative to the mirror.
@@ -53,6 +53,17 @@ pub trait KindRules: Sync {
         pages: &[(String, Vec<u8>)],
         earlier_records: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord>;
+
+    /// Says what `page` can add to the record of `version`, which has `files`. `None` if it is no source for records.
+    fn rate_page(
+        &self,
+        page: &StoredPage,
+        version: &str,
+        files: &[(String, RecordedFile)],
+    ) -> Option<PageRating>;
+
+    /// How the entries of a [page](Self::page) are found.
+    fn page_syntax(&self) -> PageSyntax;
 
     /// Creates an empty page to fill in, if `path` is a package page of `repository`.
     fn page(&self, repository: &str, path: &str) -> Option<Box<dyn PackagePage>>;

@@ -20,7 +20,9 @@ pub(crate) const WITHDRAWN: &str =
 pub struct ReleaseTable {
     pub(super) rows: Rows,
     /// False for a gateway's page, a malformed one, and the document of one version.
-    pub is_package_page: bool,
+    pub(crate) is_package_page: bool,
+    /// Whether the page is one whole JSON object.
+    pub is_json: bool,
     /// Whether the page shows that it is about this very package, and so that the service lets its reader see the package.
     pub names_package: bool,
     /// Whether the service has answered that it does not know the package.

@@ -76,7 +76,7 @@ impl Route {
     pub(crate) fn filters_versions(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| {
             mirror.rules.as_ref().is_some_and(|rules| rules.min_age.is_some() || self.has_denials())
-                && mirror.preset.family().package().is_some_and(|kind| kind.stored_kind().is_some())
+                && mirror.preset.family().release_rules().is_some()
         })
     }
 

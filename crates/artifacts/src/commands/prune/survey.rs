@@ -2,13 +2,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use serde::Deserialize;
 use straightway_ledger::{
     ChangeTime, HoldOwner, Item, ItemId, Ledger, PruneObstacle, RepositoryId, VersionVector,
 };
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{ArtifactName, Family};
+use straightway_mirrors::{ArtifactName, Family, PackageKind, ReleaseTable};
 
 use super::bases::NeededBases;
 use super::messages::{PruneReason, PruneRow};
@@ -32,12 +31,6 @@ pub(super) struct PruneEvaluator<'a> {
 /// Maps each version to the tags that point to it.
 type TagsByVersion = BTreeMap<String, BTreeSet<String>>;
 
-#[derive(Deserialize)]
-struct NpmTags {
-    #[serde(default, rename = "dist-tags")]
-    tags: BTreeMap<String, String>,
-}
-
 impl PruneEvaluator<'_> {
     /// Applies the prune rules to the versions of one repository. Returns each revision with its report row.
     pub(super) fn evaluate(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
@@ -48,28 +41,33 @@ impl PruneEvaluator<'_> {
         }
         let versions = distinct_versions(artifacts);
         let rows = self.evaluate_with(&versions, tags.clone(), None);
-        // npm metadata pages are large, so read their `dist-tags` only if a version would otherwise be removed.
-        if !artifacts.iter().any(is_npm) || !rows.iter().any(|(_, row)| row.remove) {
+        // Pages are large, so read their tags only if a version would otherwise be removed.
+        if !artifacts.iter().any(has_tags_in_page) || !rows.iter().any(|(_, row)| row.remove) {
             return rows;
         }
         let are_tags_known = self.add_page_tags(artifacts, &mut tags);
         self.evaluate_with(&versions, tags, (!are_tags_known).then_some(PruneReason::UnknownTags))
     }
 
-    /// Adds the `dist-tags` from an npm package's stored metadata pages to `tags`. Returns `true` if any tags were found, or if every page
+    /// Adds the tags from a package's stored pages to `tags`. Returns `true` if any tags were found, or if every page
     /// was readable.
     fn add_page_tags(&self, artifacts: &[Artifact], tags: &mut TagsByVersion) -> bool {
-        let pages = artifacts.iter().flat_map(|artifact| &artifact.documents);
-        let keys: BTreeSet<_> = pages.map(|page| &page.key).collect();
+        let mut pages = BTreeMap::new();
+        for artifact in artifacts {
+            pages.extend(
+                artifact.documents.iter().map(|page| (&page.key, (artifact.name.kind, &page.path))),
+            );
+        }
         let mut has_failed = false;
         let mut has_tags = false;
-        for key in keys {
+        for (key, (kind, path)) in pages {
             let text = self.inventory.document(key).ok().flatten();
-            let page = text.and_then(|text| serde_json::from_str::<NpmTags>(&text).ok());
-            has_failed |= page.is_none();
-            for (tag, version) in page.into_iter().flat_map(|page| page.tags) {
+            let page =
+                text.and_then(|text| kind.family().index_reader(path)?.read(text.as_bytes()));
+            has_failed |= !page.as_ref().is_some_and(|page| page.is_json);
+            for (tag, version) in page.iter().flat_map(ReleaseTable::tags) {
                 has_tags = true;
-                tags.entry(version).or_default().insert(tag);
+                tags.entry(version.to_owned()).or_default().insert(tag.to_owned());
             }
         }
         has_tags || !has_failed
@@ -85,7 +83,7 @@ impl PruneEvaluator<'_> {
             return Vec::new();
         };
         let ledger = self.ledger.read();
-        add_ledger_tags(&ledger, repository, is_npm(first_artifact), &mut tags);
+        add_ledger_tags(&ledger, repository, has_tags_in_page(first_artifact), &mut tags);
         let recency = ledger.recency(repository);
         let mut all_facts = Vec::new();
         for (index, (id, artifact)) in versions.iter().enumerate() {
@@ -207,19 +205,11 @@ fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
             versions.extend(artifact.item_id().map(|id| (id, artifact)));
         }
     }
-    // Sort every release above all pre-releases, as package clients do.
-    if artifacts.iter().any(is_npm) {
-        versions.sort_by_cached_key(|(_, artifact)| {
-            let version = semver::Version::parse(revision_of(artifact)).ok()?;
-            Some((version.pre.is_empty(), version))
-        });
-    } else if artifacts.iter().any(is_package) {
-        versions.sort_by_cached_key(|(_, artifact)| {
-            let version = revision_of(artifact).parse::<pep440_rs::Version>().ok()?;
-            Some((!version.any_prerelease(), version))
-        });
-    }
-    versions
+    let Some(kind) = artifacts.first().and_then(|first| first.name.kind.family().package()) else {
+        return versions;
+    };
+    let numbers: Vec<_> = versions.iter().map(|(_, artifact)| revision_of(artifact)).collect();
+    kind.version_order(&numbers).into_iter().map(|position| versions[position].clone()).collect()
 }
 
 /// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `include_highest` is true,
@@ -249,6 +239,6 @@ fn is_package(artifact: &Artifact) -> bool {
     artifact.name.kind.family().is_package()
 }
 
-fn is_npm(artifact: &Artifact) -> bool {
-    artifact.name.kind.about().name == "npm"
+fn has_tags_in_page(artifact: &Artifact) -> bool {
+    artifact.name.kind.family().package().and_then(PackageKind::default_tag).is_some()
 }

@@ -6,16 +6,19 @@ use http::Response;
 use serde_json::Value;
 
 use super::entries::add_entries;
+use super::preset::HuggingFace;
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::entry::fields_of;
 use crate::hub::{
-    FileTable, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner, TableRow,
-    has_linked_size,
+    FileTable, HubQuery, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner,
+    TableRow, has_linked_size,
 };
 use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
+use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
 use crate::record::rules::{KindRules, PackagePage};
+use crate::record::{PageRating, PageSyntax, StoredPage};
 use crate::sha256::Sha256;
 
 /// Derives an own model's commit from the names and digests of its files, which must be sorted and have no line break in a name. Clients
@@ -113,6 +116,37 @@ impl KindRules for ModelRules {
 
     fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
         None
+    }
+
+    fn rate_page(
+        &self,
+        page: &StoredPage,
+        version: &str,
+        _files: &[(String, RecordedFile)],
+    ) -> Option<PageRating> {
+        let place = UpstreamLocation::from_path(page.path_without_query(), None);
+        match HubRequest::of(&HuggingFace, &place)?.question {
+            // Always accept a public description, even of another commit, so that one fetched with credentials never replaces it. The model
+            // can still be downloaded if this leaves it without a description.
+            HubQuery::Info { .. } => {
+                Some(PageRating::whole("description", page.is_anonymous || page.contains(version)))
+            }
+            HubQuery::Tree { .. } => {
+                // The pages of the commit's standard listing do not overlap, so no file's entry combines several private responses.
+                let is_standard = page.path.contains(version) && page.path.contains("expand=false");
+                Some(PageRating {
+                    topic: "list".to_owned(),
+                    // The public listing of a gated model is unusable, because its digests are masked with asterisks.
+                    describes_version: !page.contains("\"********"),
+                    part: is_standard.then(|| page.path.clone()),
+                })
+            }
+            _ => None,
+        }
+    }
+
+    fn page_syntax(&self) -> PageSyntax {
+        PageSyntax::NONE
     }
 }
 

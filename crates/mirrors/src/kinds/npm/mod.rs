@@ -5,5 +5,7 @@ mod lock;
 pub(crate) mod paths;
 pub(crate) mod preset;
 pub(crate) mod record;
+mod rules;
+mod select;
 pub(crate) mod table;
 pub(crate) mod upload;

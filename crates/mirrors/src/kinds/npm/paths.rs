@@ -1,4 +1,6 @@
-//! The names of npm packages, and the paths of their tarballs.
+//! How npm spells the names of packages, their versions, their forms and the paths of their tarballs.
+use semver::{BuildMetadata, Version};
+
 use crate::digest::is_hex;
 use crate::path::file_name;
 
@@ -46,4 +48,19 @@ pub(crate) fn parse_tarball_path(path: &str) -> Option<(String, String)> {
     (version.starts_with(|first: char| first.is_ascii_digit())
         && name.bytes().chain(version.bytes()).all(is_safe_byte))
     .then(|| (name, version.to_owned()))
+}
+
+/// Whether an `Accept` or `Content-Type` value names the abbreviated form of npm's package document, which has no dates.
+pub(super) fn is_abbreviated(media_types: &str) -> bool {
+    media_types.contains("application/vnd.npm.install-v1+json")
+}
+
+/// Returns a sort key in SemVer order. Invalid versions sort first, ordered by their numeric parts.
+pub(super) fn version_sort_key(version: &str) -> impl Ord + use<> {
+    match Version::parse(version) {
+        Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::<u64>::new()),
+        Err(_) => {
+            (None, version.split(['.', '-', '+']).filter_map(|part| part.parse().ok()).collect())
+        }
+    }
 }

@@ -3,6 +3,8 @@ use http::Response;
 
 use super::lock;
 use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
+use super::rules::VersionRules;
+use super::select::{DEFAULT_TAG, select};
 use super::table::{document_reader, search_tarball};
 use crate::client_setup::{
     ClientSetting, ClientSetup, ClientToken, LoginFile, plain_http_authority,
@@ -12,12 +14,12 @@ use crate::path::{file_name, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
-    Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
-    no_store_response,
+    Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError,
+    Selection, UpstreamLocation, WantedVersion, forbidden, no_store_response, order_by_key,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
-use crate::releases::{IndexPath, IndexReader, Search};
+use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -80,6 +82,36 @@ impl PackageKind for Npm {
 
     fn uploads(&self) -> Option<&'static dyn UploadReader> {
         Some(&Self)
+    }
+
+    fn page_of(&self, package: &str) -> Option<IndexPath> {
+        Some(IndexPath {
+            path: package.replace('/', "%2f"),
+            resource: document_resource(ACCEPT_ABBREVIATED),
+        })
+    }
+
+    fn select(
+        &self,
+        wanted: &WantedVersion<'_>,
+        table: &ReleaseTable,
+    ) -> Result<Selection, SelectError> {
+        select(wanted, table, ACCEPT_ABBREVIATED)
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        order_by_key(versions, |version| {
+            let version = semver::Version::parse(version).ok()?;
+            Some((version.pre.is_empty(), version))
+        })
+    }
+
+    fn default_tag(&self) -> Option<&'static str> {
+        Some(DEFAULT_TAG)
+    }
+
+    fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
+        Some(&VersionRules)
     }
 }
 

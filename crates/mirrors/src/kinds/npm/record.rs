@@ -1,23 +1,27 @@
 //! Records npm package versions, and builds the registry's package document from those records.
+mod entry;
 mod tags;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::{BASE64, HEXLOWER};
 use http::Response;
-use semver::{BuildMetadata, Version};
+use semver::Version;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use self::entry::version_entry;
+use super::paths::{is_abbreviated, version_sort_key};
+use super::preset::Npm;
 use crate::digest::Algorithm;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
-use crate::kinds::find_preset;
 use crate::path::{file_name, percent_decode};
-use crate::preset::UpstreamLocation;
+use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{encoded_path, is_package_tag, is_word};
 use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::record::{PageEdits, PageEntry};
+use crate::record::{PageRating, PageSyntax, StoredPage};
 use crate::releases::{WITHDRAWN, text_of};
 
 /// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
@@ -95,8 +99,7 @@ impl KindRules for NpmRules {
 
     fn may_have(&self, version: &ArtifactRecord, file: &RecordedFile) -> bool {
         let belongs_to_version = |path| {
-            let subject = find_preset("npm")
-                .and_then(|preset| preset.subject(&UpstreamLocation::from_path(path, None)));
+            let subject = Npm.subject(&UpstreamLocation::from_path(path, None));
             subject.is_some_and(|subject| {
                 subject.repository == version.repository
                     && subject.version.as_ref() == Some(&version.version)
@@ -225,6 +228,22 @@ impl KindRules for NpmRules {
 
     fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
         Vec::new()
+    }
+
+    fn rate_page(
+        &self,
+        page: &StoredPage,
+        version: &str,
+        _files: &[(String, RecordedFile)],
+    ) -> Option<PageRating> {
+        Some(PageRating::whole(
+            "",
+            page.contains("\"dist\"") && page.contains(&format!("\"{version}\"")),
+        ))
+    }
+
+    fn page_syntax(&self) -> PageSyntax {
+        PageSyntax { json_entry: version_entry, ..PageSyntax::NONE }
     }
 }
 
@@ -464,11 +483,6 @@ impl From<VersionText> for Value {
     }
 }
 
-/// Whether an `Accept` or `Content-Type` value names the abbreviated form of npm's package document, which has no dates.
-pub fn is_abbreviated(media_types: &str) -> bool {
-    media_types.contains("application/vnd.npm.install-v1+json")
-}
-
 /// Returns when a recorded version was published, or else when the document that listed it was last changed.
 fn latest_date(version: &ArtifactRecord) -> String {
     let package = Value::from(fields_of(version.description.as_ref()));
@@ -479,16 +493,6 @@ fn latest_date(version: &ArtifactRecord) -> String {
 /// Returns the file name of a version's tarball.
 pub(crate) fn tarball_name(version: &ArtifactRecord) -> String {
     format!("{}-{}.tgz", file_name(&version.repository), version.version)
-}
-
-/// Returns a sort key in SemVer order. Invalid versions sort first, ordered by their numeric parts.
-pub fn version_sort_key(version: &str) -> impl Ord + use<> {
-    match Version::parse(version) {
-        Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::<u64>::new()),
-        Err(_) => {
-            (None, version.split(['.', '-', '+']).filter_map(|part| part.parse().ok()).collect())
-        }
-    }
 }
 
 /// Returns a version's pre-release label, such as `-beta.`.

@@ -169,6 +169,7 @@ impl DocumentScanner {
 
     /// A document that is not whole keeps its rows, but proves nothing.
     fn finish(self, is_whole: bool, table: &mut ReleaseTable) {
+        table.is_json = is_whole;
         table.is_package_page &= is_whole;
         table.names_package |=
             self.has_package_field && self.name.eq_ignore_ascii_case(&self.package);

@@ -11,6 +11,7 @@ use crate::path::percent_decode;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{is_lower_hex, is_word};
 use crate::record::rules::{KindRules, PackagePage, ok_response};
+use crate::record::{PageRating, PageSyntax, StoredPage};
 
 /// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
@@ -74,6 +75,19 @@ impl KindRules for ImageRules {
 
     fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
         None
+    }
+
+    fn rate_page(
+        &self,
+        _page: &StoredPage,
+        _version: &str,
+        _files: &[(String, RecordedFile)],
+    ) -> Option<PageRating> {
+        None
+    }
+
+    fn page_syntax(&self) -> PageSyntax {
+        PageSyntax::NONE
     }
 }
 

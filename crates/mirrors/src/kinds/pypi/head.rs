@@ -3,8 +3,8 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::link::escape_html;
 use crate::document::html::attribute;
+use crate::document::html::escape_html;
 use crate::entry::{JsonFields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 use crate::record::artifact::ArtifactRecord;
 

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use crate::document::html::attributes;
+use crate::document::html::escape_html;
 use crate::entry::{JsonFields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::path::{file_name, percent_decode};
 use crate::record::artifact::RecordedFile;
@@ -287,7 +288,7 @@ fn string_field<'a>(fields: &'a JsonFields, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_str()
 }
 
-pub(crate) fn is_anchor(tag: &[u8]) -> bool {
+pub(super) fn is_anchor(tag: &[u8]) -> bool {
     tag.get(..2).is_some_and(|start| start.eq_ignore_ascii_case(b"<a"))
 }
 
@@ -295,14 +296,10 @@ pub(super) fn metadata_link(url: &str) -> String {
     format!("{}.metadata", without_query(url))
 }
 
-pub(crate) fn file_name_of_url(url: &str) -> String {
+pub(super) fn file_name_of_url(url: &str) -> String {
     percent_decode(file_name(without_query(url))).into_owned()
 }
 
 pub(super) fn without_query(link: &str) -> &str {
     link.split(['?', '#']).next().unwrap_or(link)
-}
-
-pub(crate) fn escape_html(text: &str) -> String {
-    text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -6,6 +6,8 @@ use super::lock;
 use super::names::{
     METADATA_SUFFIX, candidate_projects, is_archive, normalize_name, parse_archive_name,
 };
+use super::rules::FileRules;
+use super::select::select;
 use super::table::{page_reader, search_page};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::{Algorithm, Digest};
@@ -15,12 +17,12 @@ use crate::preset::locks::package::BuildRules;
 use crate::preset::locks::reader::LockReader;
 use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
-    Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, UpstreamLocation, forbidden,
-    plain_version,
+    Family, Origin, PLAIN_TEXT, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError,
+    Selection, UpstreamLocation, WantedVersion, forbidden, order_by_key, plain_version,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
-use crate::releases::{IndexPath, IndexReader, Search};
+use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -75,6 +77,29 @@ impl PackageKind for PyPi {
 
     fn index_folder(&self) -> Option<&'static str> {
         Some("simple/")
+    }
+
+    fn page_of(&self, project: &str) -> Option<IndexPath> {
+        Some(IndexPath { path: format!("{project}/"), resource: page_resource(ACCEPT_JSON) })
+    }
+
+    fn select(
+        &self,
+        wanted: &WantedVersion<'_>,
+        table: &ReleaseTable,
+    ) -> Result<Selection, SelectError> {
+        select(wanted, table)
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        order_by_key(versions, |version| {
+            let version = version.parse::<pep440_rs::Version>().ok()?;
+            Some((!version.any_prerelease(), version))
+        })
+    }
+
+    fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
+        Some(&FileRules)
     }
 }
 

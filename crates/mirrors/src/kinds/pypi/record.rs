@@ -7,17 +7,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::head::ProjectMetadata;
-use super::link::{PageLink, escape_html, metadata_link, without_query};
+use super::link::{PageLink, file_name_of_url, is_anchor, metadata_link, without_query};
+use super::preset::PyPi;
 use crate::digest::Algorithm;
-use crate::document::html::{HtmlScanner, HtmlToken};
+use crate::document::html::{HtmlScanner, HtmlToken, attribute, escape_html};
+use crate::document::split::JsonPiece;
 use crate::entry::{JsonFields, ServiceEntry};
-use crate::kinds::find_preset;
 use crate::path::{file_name, parent, percent_decode};
-use crate::preset::UpstreamLocation;
+use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
 use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::record::{PageEdits, PageEntry};
+use crate::record::{PageRating, PageSyntax, StoredPage};
 use crate::releases::WITHDRAWN;
 
 const MAIN_INDEX: &str = "simple/";
@@ -55,6 +57,12 @@ enum MetadataSource {
     Service,
 }
 
+#[derive(Deserialize)]
+struct PythonFile {
+    url: String,
+    filename: Option<String>,
+}
+
 #[derive(Serialize, Deserialize)]
 struct JsonPage {
     files: Vec<ServiceEntry>,
@@ -73,9 +81,7 @@ impl KindRules for PypiRules {
     }
 
     fn may_have(&self, release: &ArtifactRecord, file: &RecordedFile) -> bool {
-        let ties = find_preset("pypi")
-            .and_then(|preset| preset.ties(&release.path_of(file)))
-            .unwrap_or_default();
+        let ties = PyPi.ties(&release.path_of(file)).unwrap_or_default();
         // `belongs_to` lists the projects that the file may belong to, followed by two entries that are not projects: the file's folder and
         // a catch-all. Drop those two.
         let projects = &ties.belongs_to[..ties.belongs_to.len().saturating_sub(2)];
@@ -205,10 +211,38 @@ impl KindRules for PypiRules {
     fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
         Vec::new()
     }
+
+    fn rate_page(
+        &self,
+        page: &StoredPage,
+        _version: &str,
+        files: &[(String, RecordedFile)],
+    ) -> Option<PageRating> {
+        // Each package index has its own page.
+        let index = page.path_without_query().trim_end_matches('/');
+        Some(PageRating::whole(index, files.iter().any(|(_, file)| page.contains(&file.name))))
+    }
+
+    fn page_syntax(&self) -> PageSyntax {
+        PageSyntax { json_entry, html_entry }
+    }
+}
+
+fn json_entry(piece: JsonPiece<'_>) -> Option<PageEntry<'_>> {
+    let JsonPiece::Item { parent: "files", name: None, value: text } = piece else { return None };
+    let PythonFile { url, filename } = serde_json::from_slice(text).ok()?;
+    let name = filename.filter(|name| !name.is_empty());
+    Some(PageEntry { name: name.unwrap_or_else(|| file_name_of_url(&url)), link: url, text })
+}
+
+fn html_entry(tag: &[u8]) -> Option<PageEntry<'_>> {
+    let link = attribute(tag, "href")?.split('#').next()?.to_owned();
+    let name = file_name_of_url(&link);
+    (is_anchor(tag) && !name.is_empty()).then_some(PageEntry { name, link, text: tag })
 }
 
 fn version_of(file_name: &str) -> Option<String> {
-    find_preset("pypi")?.subject(&UpstreamLocation::from_path(file_name, None))?.version
+    PyPi.subject(&UpstreamLocation::from_path(file_name, None))?.version
 }
 
 fn index_of(release: &ArtifactRecord) -> &str {

@@ -186,10 +186,10 @@ impl PageScanner {
         let is_named = |name: &str| normalize_name(name).is_some_and(|name| name == self.project);
         table.is_package_page = table.names_package || self.is_from_index;
         if let Some(Syntax::Json(splitter)) = syntax {
-            let is_whole = splitter.finish();
+            table.is_json = splitter.finish();
             table.names_package |= self.is_from_index && is_named(&self.stated_name);
-            table.names_package &= is_whole;
-            table.is_package_page &= is_whole;
+            table.names_package &= table.is_json;
+            table.is_package_page &= table.is_json;
             return;
         }
         let titles = titles_of(&self.beginning);

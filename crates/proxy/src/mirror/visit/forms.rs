@@ -3,8 +3,7 @@ use std::sync::Arc;
 
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName};
-use straightway_mirrors::Resource;
-use straightway_mirrors::record::is_abbreviated;
+use straightway_mirrors::{Family, Resource};
 
 use super::MirrorHandler;
 use super::any_host::unrewritten_request;
@@ -32,8 +31,12 @@ impl MirrorHandler<'_> {
     /// enough, so it may stand in only through [`Self::recorded_page`], which adds dates.
     pub(super) fn lacks_dates(&self, response: &ProxyResponse) -> bool {
         response.head.status().is_success()
-            && is_abbreviated(header_text(response.head.headers(), &CONTENT_TYPE))
-            && !is_abbreviated(self.mirror_request.resource().accept)
+            && self.client_request.family().and_then(Family::release_rules).is_some_and(|rules| {
+                rules.hides_dates(
+                    header_text(response.head.headers(), &CONTENT_TYPE),
+                    self.mirror_request.resource().accept,
+                )
+            })
     }
 
     /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.

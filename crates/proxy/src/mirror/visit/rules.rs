@@ -1,4 +1,4 @@
-//! Applies the rules for versions to the pages and files of npm and Python. A denial by the path alone has been applied before.
+//! Applies the rules for versions to the pages and files of packages. A denial by the path alone has been applied before.
 //!
 //! Clients try no other version after a 403, so the page has to steer them. Lock files skip the page, so each file is judged too. Pages
 //! are stored whole, and are filtered last, whether they come from the service, from records or from a substitute.
@@ -12,9 +12,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::Response;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
-use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::{
-    Preset, ReleaseTable, RequestedArtifact, Resource, StorageForm, UpstreamLocation,
+    PackageKind, PathRole, Preset, ReleaseRules, ReleaseTable, RequestedArtifact, Resource,
+    StorageForm, UpstreamLocation,
 };
 
 use self::dates::copy_of;
@@ -38,7 +39,8 @@ struct RuledVisit<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a Arc<ProxyRequest>,
     preset: &'static dyn Preset,
-    kind: RecordKind,
+    kind: &'static dyn PackageKind,
+    releases: &'static dyn ReleaseRules,
     source: &'a StepSource,
     place: &'a UpstreamLocation,
     subject: &'a RequestedArtifact,
@@ -76,7 +78,7 @@ impl MirrorService {
             match (visit, routing) {
                 (Some(visit), MirrorRouting::Cached(located)) => visit.answer(&located).await,
                 (Some(visit), MirrorRouting::Forwarded)
-                    if place.path.ends_with("/dist-tags") && is_reader =>
+                    if visit.role(false).lists_tags && is_reader =>
                 {
                     visit.answer_tags().await
                 }
@@ -94,7 +96,14 @@ impl MirrorService {
         let preset = request.preset().filter(|_| request.route.filters_versions());
         let Some(subject) = preset.and_then(|preset| preset.subject(place)) else { return true };
         match RuledVisit::new(self, request, &StepSource::Cache, place, &subject) {
-            Some(visit) => visit.refusal_of(subject.version.as_deref()).boxed().await.is_none(),
+            Some(visit) => {
+                let entry = visit.role(false).entry;
+                visit
+                    .refusal_of(subject.version.as_deref(), entry.as_deref())
+                    .boxed()
+                    .await
+                    .is_none()
+            }
             None => true,
         }
     }
@@ -110,24 +119,23 @@ impl<'a> RuledVisit<'a> {
         subject: &'a RequestedArtifact,
     ) -> Option<Self> {
         let preset = client.preset()?;
-        let kind = preset.record_kind()?;
+        let kind = preset.family().package()?;
+        let releases = kind.release_rules()?;
         let rules = client.route.rules_of(&subject.repository).filter(PackageRules::may_refuse)?;
-        Some(Self { mirrors, client, preset, kind, source, place, subject, rules })
+        Some(Self { mirrors, client, preset, kind, releases, source, place, subject, rules })
     }
 
     async fn answer(&self, located: &LocatedResource) -> MirrorResult {
         let Resource { form, accept, .. } = located.resource;
         let is_document = matches!(form, StorageForm::Document(_));
         let version = self.subject.version.as_deref();
-        if (!is_document || self.kind == RecordKind::Npm && version.is_some())
-            && let Some(refusal) = self.refusal_of(version).boxed().await
+        let role = self.role(is_document);
+        if (!is_document || role.entry.is_some())
+            && let Some(refusal) = self.refusal_of(version, role.entry.as_deref()).boxed().await
         {
             return refusal;
         }
-        // A registry may keep its tarballs under paths that look like `NAME/TAG`.
-        let stem = self.place.path.strip_suffix(".tgz").unwrap_or_default();
-        if is_document
-            && stem.len() > self.subject.repository.len()
+        if role.may_be_file
             && let Some(message) = self.rules.refusal_of_unknown_version()
         {
             return refuse(self.client, &message);
@@ -144,8 +152,7 @@ impl<'a> RuledVisit<'a> {
             response.head.headers_mut().remove(ETAG);
             return Ok(response);
         }
-        let tag = self.place.path.strip_prefix(&self.subject.repository);
-        match tag.and_then(|rest| rest.strip_prefix('/')).filter(|_| self.kind == RecordKind::Npm) {
+        match &role.tag {
             Some(tag) => match self.instead_of_tag(tag, copy_of(&response)).boxed().await {
                 Some(answer) => answer,
                 None => Ok(response),
@@ -160,7 +167,8 @@ impl<'a> RuledVisit<'a> {
             Ok(list) => list,
             Err(failure) => return Some(*failure),
         };
-        let refusal = self.refusal_of(Some(list.only_version.as_deref()?)).await?;
+        let version = Some(list.only_version.as_deref()?);
+        let refusal = self.refusal_of(version, version).await?;
         let older = async {
             let list = self.filtered_list().await.ok()?;
             let path = format!("{}/{}", self.package_path(), list.tagged(tag)?);
@@ -200,8 +208,13 @@ impl<'a> RuledVisit<'a> {
         self.read_list(self.client, page).await
     }
 
+    fn role(&self, is_document: bool) -> PathRole {
+        self.releases.role_of(&self.place.path, self.subject, is_document)
+    }
+
+    /// The path of the package's page below an index.
     fn package_path(&self) -> String {
-        self.subject.repository.replace('/', "%2f")
+        self.kind.page_of(&self.subject.repository).map(|page| page.path).unwrap_or_default()
     }
 
     fn unfiltered<'b>(&'b self, request: &'b Arc<ProxyRequest>) -> BoxFuture<'b, MirrorResult> {
@@ -227,9 +240,6 @@ impl<'a> RuledVisit<'a> {
     fn spared_entries<'r>(&self, records: Option<&'r RecordReader<'_>>) -> Vec<&'r str> {
         let all = records.into_iter().flat_map(RecordReader::all);
         let spared = all.filter(|record| record.is_kept || record.reason == RecordReason::Imported);
-        match self.kind {
-            RecordKind::Npm => spared.map(|record| &*record.artifact.version).collect(),
-            _ => spared.flat_map(|record| &record.artifact.files).map(|it| &*it.name).collect(),
-        }
+        spared.flat_map(|record| self.releases.entries_of(&record.artifact)).collect()
     }
 }

@@ -27,11 +27,6 @@ use crate::request::mirrored::MirrorStep;
 use crate::route::{FileListing, LifetimeRule, MirrorRouting};
 use crate::upstream::OriginError;
 
-/// The client's `Accept` that selects the form with dates, for both npm and Python.
-pub(super) const DATED_FORM: &str = "application/vnd.pypi.simple.v1+json";
-/// The `Accept` that selects the other form.
-pub(super) const UNDATED_FORM: &str = "application/vnd.npm.install-v1+json";
-
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) enum PageVersion {
     Tagged(HeaderValue),
@@ -79,7 +74,8 @@ impl RuledVisit<'_> {
         wanted: &[&str],
     ) -> Result<Arc<ReleaseTable>, Box<MirrorResult>> {
         let unknown_path = || Box::new(Err(ProxyError::NotStored));
-        let request = self.request_for(path, DATED_FORM).ok_or_else(unknown_path)?;
+        let request =
+            self.request_for(path, self.releases.dated_form()).ok_or_else(unknown_path)?;
         let mut rule = LifetimeRule::Fresh;
         loop {
             let MirrorRouting::Cached(mut located) = locate(&request) else {

@@ -3,13 +3,11 @@ use std::time::Duration;
 
 use http::header::AGE;
 use http::{HeaderMap, Method, StatusCode};
-use percent_encoding::percent_decode_str;
 use straightway_mirrors::ReleaseDate;
-use straightway_mirrors::record::RecordKind;
 use tokio::time::timeout;
 
 use super::RuledVisit;
-use super::dates::{DATED_FORM, UNDATED_FORM};
+
 use crate::clock::now_ms;
 use crate::mirror::local::refuse;
 use crate::mirror::recorded::RecordReader;
@@ -25,16 +23,16 @@ const UNLISTED_MESSAGE: &str =
 
 impl RuledVisit<'_> {
     /// Returns the answer that the client gets in place of the requested file, or of the document of `version`.
-    pub(super) async fn refusal_of(&self, version: Option<&str>) -> Option<MirrorResult> {
+    pub(super) async fn refusal_of(
+        &self,
+        version: Option<&str>,
+        entry: Option<&str>,
+    ) -> Option<MirrorResult> {
         if let Err(refusal) = self.rules.judge(Release { version, ..Release::default() }, now_ms())
         {
             return Some(refuse(self.client, &refusal.message));
         }
-        let file = percent_decode_str(self.place.path.rsplit('/').next()?).decode_utf8_lossy();
-        let entry = match self.kind {
-            RecordKind::Npm => version?,
-            _ => file.trim_end_matches(".metadata"),
-        };
+        let entry = entry?;
         let route = &self.client.route;
         let key = (route.table_id, route.name(), &self.subject.repository, entry);
         let old_enough = &self.mirrors.recent_results.old_enough;
@@ -62,7 +60,7 @@ impl RuledVisit<'_> {
         };
         let paths = self.page_paths();
         let mut known = None;
-        let forms = [DATED_FORM, UNDATED_FORM];
+        let forms = [self.releases.dated_form(), self.releases.undated_form()];
         for (path, accept) in paths.iter().flat_map(|path| forms.map(|accept| (path, accept))) {
             if let Some(list) = self.stored_list(path, accept).await.filter(|it| it.knows(entry)) {
                 let binaries = &list.binaries_of(entry);
@@ -104,8 +102,8 @@ impl RuledVisit<'_> {
         if let Some(failure) = failure.filter(|_| known.is_none() && !self.client.is_offline()) {
             return Some(failure);
         }
-        // Every version of npm is on its package's page, unlike a Python file.
-        if known.is_none() && stored_since.is_none() && self.kind == RecordKind::Npm {
+        // With one index, every version is on its package's page.
+        if known.is_none() && stored_since.is_none() && self.kind.index_folder().is_none() {
             let absence = self.preset.absence(&self.place.path, UNLISTED_MESSAGE);
             return Some(Ok(local_response(self.client, self.preset, absence, Reason::OwnAnswer)));
         }
@@ -114,7 +112,7 @@ impl RuledVisit<'_> {
 
     /// The pages that may list the file, beginning with those that clients have received.
     fn page_paths(&self) -> Vec<String> {
-        if self.kind == RecordKind::Npm {
+        if self.kind.index_folder().is_none() {
             return vec![self.package_path()];
         }
         let served =
@@ -122,14 +120,13 @@ impl RuledVisit<'_> {
         let route_path = &self.client.route.settings.path;
         let served = served.iter().filter_map(|index| index.page.target.strip_prefix(route_path));
         let mut paths: Vec<_> = served.map(str::to_owned).collect();
-        let lookups =
-            self.preset.family().index_paths(&self.place.path).into_iter().map(|it| it.path);
+        let lookups = self.kind.index_paths(&self.place.path).into_iter().map(|it| it.path);
         // An index in a folder of the origin, such as that of PyTorch, has its files beside or below the project's page.
         let (folder, _) = self.place.path.rsplit_once('/').unwrap_or_default();
         let project = &self.subject.repository;
         let parent = folder.strip_suffix(project).map_or(format!("{folder}/"), str::to_owned);
         let beside = (self.place.host.is_none() && !folder.is_empty())
-            .then(|| format!("{parent}{project}/"));
+            .then(|| format!("{parent}{}", self.package_path()));
         for path in lookups.chain(beside) {
             if !paths.contains(&path) {
                 paths.push(path);

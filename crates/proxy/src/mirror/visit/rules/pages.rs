@@ -1,17 +1,15 @@
-//! Takes the refused versions off an npm document, and marks the refused files of a Python project as yanked.
+//! Makes a package's page steer clients away from its refused entries.
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
-use straightway_mirrors::record::{
-    PageEdits, PageMergeMode, PageWriter, RecordKind, version_sort_key,
-};
-use straightway_mirrors::{ReleaseTable, UpstreamLocation};
+use straightway_mirrors::ReleaseTable;
+use straightway_mirrors::record::{PackagePage, PageEdits, PageMergeMode, PageWriter, RecordKind};
 
 use super::RuledVisit;
-use super::dates::{DATED_FORM, PageVersion, copy_of, page_key, unreadable, version_of};
+use super::dates::{PageVersion, copy_of, page_key, unreadable, version_of};
 use super::files::is_absent;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
@@ -43,7 +41,7 @@ impl RuledVisit<'_> {
         mut response: ProxyResponse,
         accept: &'static str,
     ) -> MirrorResult {
-        if self.kind.rules().page(&self.subject.repository, &self.place.path).is_none() {
+        if self.empty_page().is_none() {
             return Ok(response);
         }
         let made = self.filtered_page(version_of(&response), copy_of(&response), accept).await;
@@ -139,11 +137,12 @@ impl RuledVisit<'_> {
         let list = self.read_list(self.client, Ok(page)).await?;
         let Refusals { messages, expires_ms } = self.refusals(&list, spared, is_outage).await?;
         let mut expires_ms = if is_reusable { expires_ms } else { 0 };
-        let highest = messages.iter().max_by_key(|(version, _)| version_sort_key(version));
-        let Some((_, message)) = highest else {
+        if messages.is_empty() {
             return Ok(FilteredPage { outcome: FilterOutcome::Unchanged, expires_ms });
-        };
-        if self.kind == RecordKind::Npm && list.names().len() == messages.len() {
+        }
+        if list.names().len() == messages.len()
+            && let Some(message) = self.releases.refusal_of_page(&messages)
+        {
             return Ok(FilteredPage {
                 outcome: FilterOutcome::Refused(message.clone()),
                 expires_ms,
@@ -166,15 +165,18 @@ impl RuledVisit<'_> {
             refusals: messages,
             explains_in_tags: is_pnpm(&self.client.headers),
         };
-        let empty = self.kind.rules().page(&self.subject.repository, &self.place.path);
-        let writer = PageWriter::new(self.kind, empty.ok_or_else(unreadable)?, edits);
+        let (kind, empty) = self.empty_page().ok_or_else(unreadable)?;
+        let writer = PageWriter::new(kind, empty, edits);
         let page =
             self.mirrors.recent_results.pages.write(writer, source).await.ok_or_else(unreadable)?;
         if page.has_signed_links() {
             expires_ms = expires_ms.min(now_ms() + UNDATED_LIFETIME_MS);
         }
         let mut made = page.response.ok_or_else(unreadable)?;
-        if let Some(content_type) = content_type.filter(|_| self.kind == RecordKind::Npm) {
+        // Forms that are written alike keep the type of their source.
+        if let Some(content_type) = content_type
+            && made.headers().get(CONTENT_TYPE).is_some_and(|made| made == "application/json")
+        {
             made.headers_mut().insert(CONTENT_TYPE, content_type);
         }
         Ok(FilteredPage { outcome: FilterOutcome::Made(made), expires_ms })
@@ -192,7 +194,9 @@ impl RuledVisit<'_> {
         let mut entries = Vec::new();
         let mut undated = Vec::new();
         for name in list.names() {
-            let Some(version) = self.version_of(name) else { continue };
+            let Some(version) = self.releases.version_of(name, &self.subject.repository) else {
+                continue;
+            };
             let binaries = list.binaries_of(name);
             let date = (!is_own && !spared.contains(name)).then(|| list.date_of(name));
             let release = Release { version: Some(&version), date, binaries: &binaries };
@@ -206,7 +210,7 @@ impl RuledVisit<'_> {
         let mut failure = None;
         // A silent service has kept the client waiting once already.
         if is_outage && !undated.is_empty() {
-            dated = self.stored_list(path, DATED_FORM).await;
+            dated = self.stored_list(path, self.releases.dated_form()).await;
         }
         if dated.is_none() && !undated.is_empty() {
             match self.dated_list(path, &undated).await {
@@ -235,12 +239,8 @@ impl RuledVisit<'_> {
         failure.filter(|_| is_useless).map_or(Ok(refusals), Err)
     }
 
-    /// Returns `None` for a link to anything but a release of this package.
-    fn version_of(&self, entry: &str) -> Option<String> {
-        if self.kind == RecordKind::Npm {
-            return Some(entry.to_owned());
-        }
-        let place = UpstreamLocation { host: None, path: entry.to_owned(), query: None };
-        self.preset.subject(&place).filter(|it| it.repository == self.subject.repository)?.version
+    fn empty_page(&self) -> Option<(RecordKind, Box<dyn PackagePage>)> {
+        let kind = self.kind.stored_kind()?;
+        Some((kind, kind.rules().page(&self.subject.repository, &self.place.path)?))
     }
 }

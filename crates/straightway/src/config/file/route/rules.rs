@@ -84,12 +84,7 @@ pub(super) fn read_min_age(
     value: &Value<'_>,
     found: &mut ConfigFindings<'_>,
 ) {
-    if route
-        .mirror
-        .as_ref()
-        .and_then(|mirror| mirror.preset.family().package()?.stored_kind())
-        .is_none()
-    {
+    if route.mirror.as_ref().and_then(|mirror| mirror.preset.family().release_rules()).is_none() {
         let message = "min_age needs a mirror of the kind npm or pypi, because only these services date their releases reliably; leave it out";
         return found.add_error(&value.span(), message);
     }

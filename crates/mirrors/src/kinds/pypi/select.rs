@@ -1,14 +1,13 @@
-//! Reproduces the requests with which pip and uv install one release of a Python project.
+//! Chooses what pip and uv download for one release of a Python project.
 use pep440_rs::Version;
-use straightway_mirrors::lock::LockedPackage;
-use straightway_mirrors::{Algorithm, ArtifactName, ReleaseRow, UpstreamLocation};
 
-use super::error::WarmError;
-use super::listing::{TargetLister, WantedResponse};
-use super::requests::ClientRequest;
-
-/// An `Accept` header that prefers the JSON project page, as pip and uv do. The mirror caches one page for all clients that accept JSON.
-const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
+use super::names::{METADATA_SUFFIX, parse_archive_name};
+use crate::digest::Algorithm;
+use crate::preset::locks::package::LockedPackage;
+use crate::preset::{
+    DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection, WantedVersion,
+};
+use crate::releases::{ReleaseRow, ReleaseTable};
 
 /// A file on a Python project page, with the version taken from its file name.
 struct ReleaseFile<'a> {
@@ -18,58 +17,39 @@ struct ReleaseFile<'a> {
     file: ReleaseRow<'a>,
 }
 
-/// Adds the selected files of a Python release in `index`, and their metadata, to `lister`. Returns the resolved version.
-pub(super) async fn list(
-    lister: &mut TargetLister<'_>,
-    index: &str,
-    name: &ArtifactName,
-    locked_package: Option<&LockedPackage>,
-) -> Result<String, WarmError> {
-    let request = lister.build_get(format!("{index}{}/", name.repository));
-    let page =
-        lister.fetch_document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
-    let table = page.table(name.kind)?;
+pub(super) fn select(
+    wanted: &WantedVersion<'_>,
+    table: &ReleaseTable,
+) -> Result<Selection, SelectError> {
     let files = table.entries().filter_map(|file| {
-        let place = UpstreamLocation { host: None, path: file.name().to_owned(), query: None };
-        let version = name.kind.subject(&place)?.version?;
+        let version = parse_archive_name(file.name())?.1.to_owned();
         Some(ReleaseFile { parsed_version: version.parse().ok(), version, file })
     });
-    let display_name = name.to_string();
     let files: Vec<_> = files.collect();
-    let (version, files) = match locked_package {
-        Some(package) => select_locked_release(&files, package, index)?,
-        None => select_release(files, name.version.as_deref())
-            .map_err(|reason| WarmError::unusable(&display_name, reason))?,
+    let (version, files) = match wanted.locked {
+        Some(package) => select_locked_release(&files, package, wanted.index)?,
+        None => select_release(files, wanted.name.version.as_deref())
+            .map_err(|reason| SelectError::Unusable { subject: wanted.name.to_string(), reason })?,
     };
-    let files = lister.options.selection.choose(&display_name, files, |file| file.name())?;
-    let names: Vec<_> = files.iter().map(|file| file.name()).collect();
-    lister.wheel_gap = locked_package.and_then(|package| package.find_wheel_gap(&names));
+    let files: Vec<_> = files.into_iter().map(|file| selected_file(file, wanted.locked)).collect();
     // Also cache the HTML page, if the index has one, because pip before 22.2 cannot read JSON. Skip this if the links are signed, because
     // a second page would carry different signatures.
-    if page.bytes.trim_ascii_start().starts_with(b"{")
-        && !files.iter().any(|file| file.link().is_some_and(|link| link.contains('?')))
-    {
-        match lister.fetch_document(request).await {
-            Err(error) if !error.is_client_error() => return Err(error),
-            _ => {}
-        }
+    let needs_html = table.is_json && !files.iter().any(|file| file.link.contains('?'));
+    let html =
+        needs_html.then_some(FurtherDocument { accept: None, need: DocumentNeed::IfOffered });
+    Ok(Selection { version, files, documents: Vec::from_iter(html) })
+}
+
+fn selected_file(file: ReleaseRow<'_>, locked: Option<&LockedPackage>) -> SelectedFile {
+    let link = file.link().unwrap_or_default();
+    let (path, query) = link.split_at(link.find('?').unwrap_or(link.len()));
+    SelectedFile {
+        name: file.name().to_owned(),
+        metadata_link: file.has_metadata().then(|| format!("{path}{METADATA_SUFFIX}{query}")),
+        size: file.size(),
+        allowed_digests: locked.map(|package| package.digests_of(file.name())).unwrap_or_default(),
+        link,
     }
-    for file in files {
-        let path = lister.resolve_link(&page, &file.link().unwrap_or_default())?;
-        if file.has_metadata() {
-            let (base_path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
-            let metadata = WantedResponse::file(
-                lister.build_get(format!("{base_path}.metadata{query}")),
-                Some(0),
-            );
-            lister.wanted_responses.push(WantedResponse { is_file: false, ..metadata });
-        }
-        let archive = WantedResponse::file(lister.build_get(path), file.size());
-        let allowed_digests =
-            locked_package.map(|package| package.digests_of(file.name())).unwrap_or_default();
-        lister.wanted_responses.push(WantedResponse { allowed_digests, ..archive });
-    }
-    Ok(version)
 }
 
 /// Selects the release that matches the pinned `package`, and returns its version and needed files. Includes yanked files, because
@@ -78,12 +58,13 @@ fn select_locked_release<'a>(
     files: &[ReleaseFile<'a>],
     package: &LockedPackage,
     index: &str,
-) -> Result<(String, Vec<ReleaseRow<'a>>), WarmError> {
-    let unusable = |reason| WarmError::unusable(&format!("{} in {index}", package.name), reason);
+) -> Result<(String, Vec<ReleaseRow<'a>>), SelectError> {
+    let unusable =
+        |reason| SelectError::Unusable { subject: format!("{} in {index}", package.name), reason };
     if files.is_empty() {
         return Err(unusable("has a page without files; check the mirror's login".to_owned()));
     }
-    let mut error = WarmError::NotInIndex(format!(
+    let mut error = SelectError::NotInIndex(format!(
         "{} is not in {index}; a new release may take minutes to appear. If it comes from another index, name that one's path at the node with --index",
         package.name
     ));
@@ -158,7 +139,7 @@ fn select_release<'a>(
 
 #[cfg(test)]
 mod tests {
-    use straightway_mirrors::record::RecordKind;
+    use super::super::table::page_reader;
 
     use super::*;
 
@@ -168,7 +149,7 @@ mod tests {
             format!("<a href='/a.zip' {}>", if text.ends_with('!') { "data-yanked" } else { "" })
         };
         let page: String = versions.split(' ').map(link).collect();
-        let table = RecordKind::PyPi.family().index_reader("")?.read(page.as_bytes())?;
+        let table = page_reader(String::new()).read(page.as_bytes())?;
         let files = versions.split(' ').zip(table.entries()).map(|(text, file)| {
             let version = text.trim_end_matches('!').to_owned();
             ReleaseFile { parsed_version: version.parse().ok(), version, file }
