@@ -32,8 +32,7 @@ impl PackageKind for Apt {
         Some(IndexReader::new(match file_name(path) {
             "Packages" => scan_file_prefix(false, scan_packages()),
             "Packages.gz" => scan_file_prefix(true, scan_packages()),
-            name if is_release(name) => scan_release(),
-            _ => return None,
+            _ => scan_release(),
         }))
     }
 

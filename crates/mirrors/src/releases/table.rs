@@ -35,6 +35,8 @@ pub struct ReleaseTable {
     pub restriction_message: String,
     /// The hashes of those versions.
     restricted: HashSet<u64>,
+    /// The hashes of the versions that are listed without a file.
+    unlinked: HashSet<u64>,
     /// By the hash of an entry's name, in Unix milliseconds. A service may also date the versions that it no longer lists.
     dates: HashMap<u64, Option<u64>>,
     /// When the page last changed.
@@ -118,13 +120,15 @@ impl ReleaseTable {
     pub fn omits(&self, version: &str, name: &str) -> Option<bool> {
         // The name of a file may spell its version in another way.
         let by_name = self.rows.with_name(version).chain(self.rows.with_name(name));
-        let is_listed = by_name.chain(self.rows.with_key(name)).any(|row| !row.is_withdrawn());
+        let is_listed = by_name.chain(self.rows.with_key(name)).any(|row| !row.is_withdrawn())
+            || self.unlinked.contains(&self.hash(version));
         (self.is_package_page && !self.restricts(version)).then_some(!is_listed)
     }
 
     /// An estimate of the memory that the table takes.
     pub fn memory_bytes(&self) -> usize {
-        let by_hash = 10 * self.restricted.capacity() + 26 * self.dates.capacity();
+        let by_hash = 10 * (self.restricted.capacity() + self.unlinked.capacity())
+            + 26 * self.dates.capacity();
         let package = size_of_val(&*self.tags) + self.restriction_message.len();
         size_of::<Self>() + self.rows.memory_bytes() + by_hash + package
     }
@@ -152,6 +156,10 @@ impl ReleaseTable {
 
     pub(crate) fn add_date(&mut self, name: &str, time: &str) {
         self.dates.insert(self.hash(name), parse_time(time));
+    }
+
+    pub(crate) fn add_unlinked(&mut self, version: &str) {
+        self.unlinked.insert(self.hash(version));
     }
 
     pub(crate) fn add_restriction(&mut self, version: &str) {

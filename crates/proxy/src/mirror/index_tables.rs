@@ -32,7 +32,7 @@ impl<'a> IndexSource<'a> {
         let reader = self.request.family().and_then(|family| family.index_reader(&self.page.path));
         let mut reader = reader.ok_or(ReadFailure::Unavailable)?;
         read_body(response, usize::MAX, |chunk| reader.feed(chunk)).await?;
-        tracing::debug!("an index was read into a table");
+        tracing::debug!(path = self.page.path, "an index was read into a table");
         reader.finish().ok_or(ReadFailure::TooLong)
     }
 

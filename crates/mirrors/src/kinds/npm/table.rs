@@ -145,6 +145,9 @@ impl DocumentScanner {
             only_dist.map_or_else(|| parse_manifest(manifest), |dist| (dist, ""));
         let [link, integrity, shasum] = [dist.tarball, dist.integrity, dist.shasum]
             .map(|value| value.and_then(|value| text(value.get().as_bytes())).unwrap_or_default());
+        if link.is_empty() {
+            return table.add_unlinked(number);
+        }
         // Required dependencies lead only to guesses, so the first object of that name will do.
         let required = objects_named(required_name, manifest).next();
         let required = required.and_then(|text| Some(&text[..=memchr::memchr(b'}', text)?]));

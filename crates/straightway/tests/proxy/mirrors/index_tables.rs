@@ -10,9 +10,7 @@ use crate::process::{Client, Node};
 
 #[test]
 fn an_index_is_read_once_for_all_of_its_files() {
-    for (kind, format) in
-        [(Kind::PyPiOneHost, "project"), (Kind::Npm, "package"), (Kind::Crates, "crate")]
-    {
+    for kind in [Kind::PyPiOneHost, Kind::Npm, Kind::Crates] {
         let service = Service::start(kind, &[0]);
         (1..5).for_each(|number| service.publish(&[number]));
         let dir = tempfile::tempdir().unwrap();
@@ -33,7 +31,7 @@ fn an_index_is_read_once_for_all_of_its_files() {
         let log = fs::read_to_string(log).unwrap();
         assert_eq!(
             log.lines()
-                .filter(|line| line.contains("into a table") && line.contains(format))
+                .filter(|line| line.contains("into a table") && line.contains("demo"))
                 .count(),
             1,
             "{log}"
