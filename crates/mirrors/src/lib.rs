@@ -50,7 +50,7 @@ pub use hub_path::is_commit;
 pub use install_item::InstallItem;
 pub use kinds::npm::audit::Audit;
 pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
-pub use kinds::npm::upload::tarball::describe_by_tarball;
+
 pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};

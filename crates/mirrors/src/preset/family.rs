@@ -7,6 +7,7 @@ use super::selection::{SelectError, Selection, WantedVersion};
 use super::uploads::reader::UploadReader;
 use crate::install_item::InstallItem;
 use crate::kind::RecordKind;
+
 use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search};
 
 /// How a service names and stores what it serves. Shared code branches on this, and never on a kind of package.

@@ -5,7 +5,7 @@
 //!                                                                 |
 //!                                                            StoredRecord --> PackagePage, lists, tags and referrers
 //! ```
-//! To add an artifact kind, implement [`KindRules`] in a new file and add a variant to [`RecordKind`].
+//! Each kind implements [`KindRules`] in its own folder.
 pub(crate) mod artifact;
 pub(crate) mod names;
 mod page_choice;
@@ -21,7 +21,7 @@ pub use crate::kind::RecordKind;
 pub use crate::kinds::hub::card::{CardError, card_description};
 pub use crate::kinds::hub::entries::description_in;
 pub use crate::kinds::hub::record::{file_table, hub_response, own_commit};
-pub(crate) use crate::kinds::npm::record::{tarball_name, to_recorded_entry};
+
 pub use crate::kinds::oci::record as image;
 pub(crate) use artifact::MAX_ALIASES;
 pub use artifact::{ArtifactRecord, RecordedFile, Referrer};

@@ -1,8 +1,8 @@
 //! Applies a mirror's [`NameRules`](super::NameRules) to every repository that a request could refer to.
 use http::uri::PathAndQuery;
 use http::{Method, Uri};
-use straightway_mirrors::record::RecordKind;
-use straightway_mirrors::{Origin, Preset, StorageForm, UpstreamLocation};
+use straightway_mirrors::package::UploadReader;
+use straightway_mirrors::{Origin, PackageKind, Preset, StorageForm, UpstreamLocation};
 
 use super::aliases::normalize_host;
 use super::deny_list::DenyList;
@@ -115,7 +115,8 @@ impl Route {
         !method.is_safe()
             && self.preset().is_some_and(|preset| {
                 let place = UpstreamLocation { host: None, path: path.to_owned(), query: None };
-                preset.record_kind() == Some(RecordKind::PyPi) || preset.subject(&place).is_some()
+                let uploads = preset.family().package().and_then(PackageKind::uploads);
+                uploads.is_some_and(UploadReader::takes_forms) || preset.subject(&place).is_some()
             })
     }
 

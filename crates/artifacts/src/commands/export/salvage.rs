@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use straightway_ledger::{ItemId, Ledger};
-use straightway_mirrors::describe_by_tarball;
+use straightway_mirrors::package::ArchiveDescriber;
+
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, own_commit};
 use straightway_mirrors::{Family, HubRequest};
@@ -41,8 +42,10 @@ pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<Strin
         for file in &mut artifact.files {
             file.is_kept = true;
         }
-        // An npm version gets its record from its tarball.
-        if let Some(kind @ (RecordKind::PyPi | RecordKind::Docker)) = kind_of(artifact)
+        // The other versions get their records from their files.
+        if let Some(kind) = kind_of(artifact)
+            && kind.family() != Family::Hub
+            && describer_of(artifact).is_none()
             && let Some(record) = empty_record(kind, artifact).filter(|record| record.is_own)
         {
             artifact.records = Arc::new(vec![record]);
@@ -76,17 +79,18 @@ pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<Strin
     warnings
 }
 
-/// Takes the entries of npm versions without a record from their tarballs. Returns warnings.
+/// Takes the entries of versions without a record from their tarballs, if their kind needs that. Returns warnings.
 pub(super) async fn describe_tarballs(
     reader: &ArtifactReader,
     artifacts: &mut [Artifact],
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for artifact in artifacts {
-        if kind_of(artifact) != Some(RecordKind::Npm) || !artifact.records.is_empty() {
+        let Some(describe) = describer_of(artifact) else { continue };
+        if !artifact.records.is_empty() {
             continue;
         }
-        match npm_record(reader, artifact).await {
+        match record_by_tarball(reader, artifact, describe).await {
             Some(record) => artifact.records = Arc::new(vec![record]),
             None if artifact.is_listed => {}
             None => warnings.push(format!(
@@ -98,11 +102,19 @@ pub(super) async fn describe_tarballs(
     warnings
 }
 
-async fn npm_record(reader: &ArtifactReader, package: &Artifact) -> Option<ArtifactRecord> {
-    let record = empty_record(RecordKind::Npm, package)?;
+fn describer_of(artifact: &Artifact) -> Option<ArchiveDescriber> {
+    artifact.name.kind.family().package()?.uploads()?.archive_describer()
+}
+
+async fn record_by_tarball(
+    reader: &ArtifactReader,
+    package: &Artifact,
+    describe: ArchiveDescriber,
+) -> Option<ArtifactRecord> {
+    let record = empty_record(kind_of(package)?, package)?;
     let tarball =
         reader.read_file(package, package.files.first()?, MAX_TARBALL_BYTES).await.ok()?;
-    spawn_blocking(move || describe_by_tarball(record, &tarball)).await.ok()?
+    spawn_blocking(move || describe(record, &tarball)).await.ok()?
 }
 
 /// A protected version of a reserved name counts as an own one, because the service is never asked for that name.

@@ -6,6 +6,7 @@ use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path,
 use super::rules::VersionRules;
 use super::select::{DEFAULT_TAG, select};
 use super::table::{document_reader, search_tarball};
+
 use crate::client_setup::{
     ClientSetting, ClientSetup, ClientToken, LoginFile, plain_http_authority,
 };

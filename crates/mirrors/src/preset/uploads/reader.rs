@@ -36,12 +36,20 @@ pub trait UploadReader: Sync {
         input: &mut dyn SeekRead,
     ) -> Result<Option<ArtifactRecord>, ArchiveFault>;
 
+    /// If a version cannot be installed without its entry on the page, returns what makes that entry from the version's only file.
+    fn archive_describer(&self) -> Option<ArchiveDescriber> {
+        None
+    }
+
     /// Whether the version that a client has `stated` is the `recorded` one.
     fn is_same_version(&self, stated: &str, recorded: &str) -> bool;
 
     /// Gives `time` to the parts of `record` that clients want dated, unless they have a date.
     fn stamp(&self, record: &mut ArtifactRecord, time: &str);
 }
+
+/// Completes a version's empty record from the bytes of its archive. Returns `None` if they do not describe it.
+pub type ArchiveDescriber = fn(ArtifactRecord, &[u8]) -> Option<ArtifactRecord>;
 
 /// A request that may change a package.
 #[derive(Debug)]

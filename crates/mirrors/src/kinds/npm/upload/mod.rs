@@ -1,7 +1,7 @@
 //! The requests with which npm, pnpm and Yarn publish a version and log in.
 mod account;
 mod document;
-pub(crate) mod tarball;
+mod tarball;
 
 use http::Method;
 use percent_encoding::percent_decode_str;
@@ -11,7 +11,7 @@ use super::preset::Npm;
 use crate::preset::uploads::account::AccountRequest;
 use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, is_zip};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
-use crate::preset::uploads::reader::{PackageWrite, UploadReader, UploadRequest};
+use crate::preset::uploads::reader::{ArchiveDescriber, PackageWrite, UploadReader, UploadRequest};
 use crate::preset::uploads::upload::Upload;
 use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::ArtifactRecord;
@@ -57,6 +57,10 @@ impl UploadReader for Npm {
         input: &mut dyn SeekRead,
     ) -> Result<Option<ArtifactRecord>, ArchiveFault> {
         if found.is_empty() { Ok(None) } else { tarball::describe(found, input).map(Some) }
+    }
+
+    fn archive_describer(&self) -> Option<ArchiveDescriber> {
+        Some(tarball::describe_by_tarball)
     }
 
     fn is_same_version(&self, stated: &str, recorded: &str) -> bool {

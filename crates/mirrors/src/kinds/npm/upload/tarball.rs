@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 use crate::digest::Algorithm;
 use crate::document::parse_bounded;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES};
+use crate::kinds::npm::record::{tarball_name, to_recorded_entry};
 use crate::path::file_name;
 use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, digests_of, extract_tar};
 use crate::preset::uploads::error::ArchiveFault;
-use crate::record::{ArtifactRecord, RecordKind, RecordedFile, tarball_name, to_recorded_entry};
+use crate::record::{ArtifactRecord, RecordKind, RecordedFile};
 
 const MANIFEST: &str = "package.json";
 const SHRINKWRAP: &str = "npm-shrinkwrap.json";
@@ -27,7 +28,10 @@ const ENTRY_TOO_LONG: ArchiveFault =
 
 /// Gives `version` its file and its entry in the package's page, for a node that has lost the registry's entry. Returns `None` if
 /// `tarball` has no readable `package.json`.
-pub fn describe_by_tarball(version: ArtifactRecord, tarball: &[u8]) -> Option<ArtifactRecord> {
+pub(super) fn describe_by_tarball(
+    version: ArtifactRecord,
+    tarball: &[u8],
+) -> Option<ArtifactRecord> {
     let input = &mut Cursor::new(tarball);
     let found = extract_tar(input, &mut |path| Ok(is_metadata(path))).ok()?;
     complete(version, manifest_in(&found).ok()?, &found, input).ok()
