@@ -41,8 +41,8 @@ impl MirrorReader<'_> {
             }
         }
         let records = RecordReader::load_for_model(self, &request.repository).await?;
-        let model = &Box::pin(records.version(&commit)).await?.artifact;
-        Some(self.answer_from_record(model, &records.table(model).await?.files, request))
+        let record = records.all().into_iter().find(|record| record.artifact.version == commit)?;
+        Box::pin(self.answer_from_record(&records, &record.artifact, request)).await
     }
 
     /// Answers for the first missing `page` of a commit's list, with all recorded entries that the stored pages before it lack. Only the
@@ -73,15 +73,19 @@ impl MirrorReader<'_> {
             .filter(|request| matches!(request.question, HubQuery::Tree { .. }))
     }
 
-    pub(super) fn answer_from_record(
+    /// Answers from the record of `model`, if the client can read its files. Routes to the same service share their records, but may not
+    /// share the files.
+    pub(super) async fn answer_from_record(
         self,
+        records: &RecordReader<'_>,
         model: &ArtifactRecord,
-        files: &Arc<FileTable>,
         request: &HubRequest,
-    ) -> Response<String> {
+    ) -> Option<Response<String>> {
+        records.version(&model.version).await?;
+        let files = &records.table(model).await?.files;
         let xet_threshold = self.client_request.route.xet_threshold();
         self.table_response(files, request)
-            .unwrap_or_else(|| hub_response(model, files, request, xet_threshold))
+            .or_else(|| Some(hub_response(model, files, request, xet_threshold)))
     }
 
     async fn answer_from_pages(

@@ -87,6 +87,28 @@ impl<'a> RecordReader<'a> {
         self.records.for_root(&self.root).collect()
     }
 
+    /// The own versions that this route may serve.
+    pub(super) fn own_versions(&self) -> Vec<&StoredRecord> {
+        let mut versions = self.all();
+        let route = &self.reader.client_request.route;
+        versions.retain(|record| record.artifact.is_own && route.shows_own(&record.artifact));
+        versions
+    }
+
+    /// The own versions that this route may list. Routes to one service share their records, but may not share the files.
+    pub(super) async fn listed_versions(&self) -> Vec<&StoredRecord> {
+        let key_path = self.reader.client_request.route.key_path();
+        let mut versions = Vec::new();
+        for record in self.own_versions() {
+            if !record.artifact.is_imported_elsewhere(&key_path)
+                || self.version(&record.artifact.version).await.is_some()
+            {
+                versions.push(record);
+            }
+        }
+        versions
+    }
+
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
     /// routes are reloaded. Clients do not get the results of a dry run, which may not see the caches of other members.
     pub(super) fn result_cache_key(&self) -> (&str, bool, [u64; 3]) {

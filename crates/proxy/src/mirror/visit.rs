@@ -6,9 +6,12 @@ pub(super) mod known;
 mod named_body;
 mod one_body;
 mod own;
+mod own_model;
+mod own_responses;
 mod pages;
 mod passed;
-mod registry;
+mod recorded_image;
+mod recorded_package;
 mod rules;
 pub(super) mod substitutes;
 
@@ -20,6 +23,7 @@ use http::header::{ACCEPT, CACHE_CONTROL, RANGE, VARY};
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{FreshnessClass, Origin, Preset, StorageForm};
 
+use self::own_responses::hide_unpublished;
 use self::passed::BypassHandler;
 use super::fields::{is_outage, stale_seconds};
 use super::hot::{MirrorHit, ResponseDependencies};
@@ -30,12 +34,12 @@ use super::pulls::Pull;
 use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::response::{as_client, finish, local_response};
+use super::service::MirrorService;
 use super::steps::{MirrorResult, StepSource};
 use super::{former, renamed};
 use crate::cache::response::ProxyResponse;
 use crate::error::{ProxyError, miss_as_none};
 use crate::logged::LoggedResult as _;
-use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -224,7 +228,7 @@ impl MirrorService {
             Box::pin(visit.store_for_any_host()).await;
         }
         let result = visit.answer().await;
-        if let Some(absence) = own::hide_unpublished(request, preset, &result) {
+        if let Some(absence) = hide_unpublished(request, preset, &result) {
             return Ok(absence);
         }
         let place = &visit.mirror_request.located.place;

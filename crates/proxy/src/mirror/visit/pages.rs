@@ -72,16 +72,15 @@ impl MirrorHandler<'_> {
         None
     }
 
-    /// Builds the page of an own package from `versions` alone. Returns `None` if the path is no page that lists one of them.
-    pub(super) async fn own_page<'r>(
+    /// Builds the page of an own package from its own versions alone. Returns `None` if the path is no page that lists one of them.
+    pub(super) async fn own_page(
         &self,
         records: &RecordReader<'_>,
-        versions: impl Future<Output = Vec<&'r StoredRecord>> + Send,
     ) -> Result<Option<ProxyResponse>, OriginError> {
         let Some(page) = self.empty_page(records) else { return Ok(None) };
         let base = self.link_base();
         let make_plan = async move {
-            let mut versions = versions.await;
+            let mut versions = records.listed_versions().await;
             versions.retain(|record| page.lists(&record.artifact));
             let links_of = |record: &StoredRecord| -> Vec<_> {
                 let artifact = &record.artifact;

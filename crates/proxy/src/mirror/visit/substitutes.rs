@@ -13,13 +13,17 @@ use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{Family, FreshnessClass, HubRequest, StorageForm};
 
 use super::known::{GeneratedFromList, to_stale_response};
-use super::{MirrorHandler, MirrorResult, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
+use super::own_responses::RecordRole;
+use super::recorded_image::RecordedImage;
+use super::recorded_package::RecordedPackage;
+use super::{MirrorHandler, SILENT_ORIGIN_TIMEOUT, indicates_outage};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::recorded::RecordReader;
-use crate::mirror::steps::StepSource;
+use crate::mirror::response::local_response;
+use crate::mirror::steps::{MirrorResult, StepSource};
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
 use crate::reason::Reason;
@@ -45,7 +49,7 @@ const SUBSTITUTES: [Substitute; 8] = [
 ];
 
 #[derive(Clone, Copy)]
-enum Substitute {
+pub(super) enum Substitute {
     /// A response built from artifact records and their cached files.
     Record,
     /// The same file from another revision, or a response generated from the commit's file list.
@@ -318,23 +322,24 @@ impl MirrorHandler<'_> {
     async fn answer_from_records(&self, last_headers: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirror_request.located;
         let records = RecordReader::load(self.reader(), &located.place).await?;
-        match (records.kind.family(), located.resource.form) {
-            (Family::Hub, _) if records.all().is_empty() => None,
-            (Family::Hub, _) if last_headers.is_none() && self.hub_request().is_none() => {
+        let role = RecordRole::Substitute(last_headers);
+        match records.kind.family() {
+            Family::Hub if records.all().is_empty() => None,
+            Family::Hub if last_headers.is_none() && self.hub_request().is_none() => {
                 let rest = self.reader().rest_of_list(&self.node_path()).boxed().await?;
                 Some(to_stale_response(self.client_request, rest))
             }
-            (Family::Hub, _) => self.recorded_model(last_headers).boxed().await,
-            (Family::Image, _) => self.recorded_image(&records, last_headers).boxed().await,
-            (Family::Package(_), StorageForm::Document(_)) => {
-                self.recorded_page(&records).boxed().await
-            }
-            (Family::Package(_), _) => {
-                records
-                    .serve_moved_file(&located.place, self.range_and_conditions(&MirrorStep::Whole))
-                    .boxed()
-                    .await
-            }
+            Family::Hub => self.recorded_model(last_headers).boxed().await,
+            Family::Image => RecordedImage { visit: self, records: &records, role }
+                .answer()
+                .boxed()
+                .await
+                .ok()?,
+            Family::Package(_) => RecordedPackage { visit: self, records: &records, role }
+                .answer()
+                .boxed()
+                .await
+                .ok()?,
         }
     }
 

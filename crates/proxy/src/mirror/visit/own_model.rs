@@ -8,7 +8,7 @@ use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{HubQuery, HubRequest, UpstreamLocation, raw_to_resolve_path};
 use tokio::time::timeout;
 
-use super::{MUTABLE_CACHE_CONTROL, OwnVisit, UNPUBLISHED_MESSAGE, own_versions};
+use super::own_responses::{MUTABLE_CACHE_CONTROL, OwnResponder, UNPUBLISHED_MESSAGE};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::lfs::{Cause, read_all};
 use crate::mirror::query::is_query;
@@ -31,68 +31,73 @@ pub(super) fn read_query(body: RequestBody) -> PendingQuery {
     read_all(body, MAX_QUERY_BYTES)
 }
 
-impl OwnVisit<'_> {
-    pub(super) async fn answer_model(&self, body: Option<PendingQuery>) -> MirrorResult {
-        let client = self.reader.client_request;
-        let preset = self.preset;
+/// A request about an own model.
+pub(super) struct OwnModel<'a> {
+    pub(super) own: &'a OwnResponder<'a>,
+}
+
+impl OwnModel<'_> {
+    pub(super) async fn answer(&self, body: Option<PendingQuery>) -> MirrorResult {
+        let client = self.own.reader.client_request;
+        let preset = self.own.preset;
         // Treat `raw/` paths as ordinary file requests, because an imported folder has no Git LFS pointer files.
-        let file =
-            preset.bound_path(&as_client(client, "")).or_else(|| raw_to_resolve_path(self.path()));
-        let path = spelling::path(file.as_deref().unwrap_or(self.path())).into_owned();
+        let file = preset
+            .bound_path(&as_client(client, ""))
+            .or_else(|| raw_to_resolve_path(self.own.path()));
+        let path = spelling::path(file.as_deref().unwrap_or(self.own.path())).into_owned();
         let query = client.original.path_and_query.query().map(str::to_owned);
         let place = UpstreamLocation { host: None, path, query };
         let mut hub_request = HubRequest::of(preset, &place);
         if let Some(body) = body {
             if !is_query(client) {
-                return Ok(self.respond(preset.refusal(self.path(), ONLY_FILES_MESSAGE)));
+                return Ok(self.own.respond(preset.refusal(self.own.path(), ONLY_FILES_MESSAGE)));
             }
             let body = timeout(client.route.settings.response_timeout, body).await;
             let body = body.map_err(|elapsed| OriginError::Request(elapsed.into()))?;
             let body = body.map_err(OriginError::Request)?;
             hub_request = hub_request.and_then(|hub_request| hub_request.with_body(&body));
         }
-        let auth_check = HubRequest::from_auth_check(preset, self.path());
+        let auth_check = HubRequest::from_auth_check(preset, self.own.path());
         let Some(request) = hub_request.as_ref().or(auth_check.as_ref()) else {
-            return Ok(self.not_found(ONLY_FILES_MESSAGE));
+            return Ok(self.own.not_found(ONLY_FILES_MESSAGE));
         };
-        let records = RecordReader::load_for_model(self.reader, &request.repository).await;
-        match self.if_published(records).await? {
+        let records = RecordReader::load_for_model(self.own.reader, &request.repository).await;
+        match self.own.if_published(records).await? {
             None => Ok(self.hub_error("RepoNotFound", UNPUBLISHED_MESSAGE)),
-            Some(_) if hub_request.is_none() => Ok(self.respond(HubRequest::access_granted())),
-            Some(records) => self.answer_from_records(&records, request, &place).await,
+            Some(_) if hub_request.is_none() => Ok(self.own.respond(HubRequest::access_granted())),
+            Some(records) => self.answer_for_revision(&records, request, &place).await,
         }
     }
 
-    async fn answer_from_records(
+    async fn answer_for_revision(
         &self,
         records: &RecordReader<'_>,
         hub_request: &HubRequest,
         place: &UpstreamLocation,
     ) -> MirrorResult {
-        let Some(model) = find_version(own_versions(records), &hub_request.revision) else {
+        let Some(model) = find_version(records.own_versions(), &hub_request.revision) else {
             return Ok(self.hub_error("RevisionNotFound", NO_REVISION_MESSAGE));
         };
-        let table = records.table(model).await.ok_or(OriginError::OwnName)?;
         if let HubQuery::File(name) = &hub_request.question {
+            let table = records.table(model).await.ok_or(OriginError::OwnName)?;
             let name = percent_decode_str(name).decode_utf8_lossy();
             if let Some(file) = table.files.file(&name).and_then(|row| model.files.get(row.source))
             {
-                let mut response = self.stored_blob(&model.path_of(file), place).await?;
+                let mut response = self.own.stored_blob(&model.path_of(file), place).await?;
                 if hub_request.commit().is_none() {
                     response.head.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
                 }
                 return Ok(response);
             }
         }
-        // Check that this route can read the model's files. Routes to the same service share their records, but may not share the files.
-        records.version(&model.version).await.ok_or(OriginError::OwnName)?;
-        Ok(self.respond(self.reader.answer_from_record(model, &table.files, hub_request)))
+        let answer = self.own.reader.answer_from_record(records, model, hub_request).await;
+        Ok(self.own.respond(answer.ok_or(OriginError::OwnName)?))
     }
 
     fn hub_error(&self, code: &'static str, message: &str) -> ProxyResponse {
-        let mut not_found = self.preset.absence(self.path(), message);
+        let mut not_found = self.own.preset.absence(self.own.path(), message);
         not_found.headers_mut().insert("x-error-code", HeaderValue::from_static(code));
-        self.respond(not_found)
+        self.own.respond(not_found)
     }
 }
 
