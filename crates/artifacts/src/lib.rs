@@ -19,6 +19,8 @@ mod ledger;
 pub mod lock;
 mod needs;
 mod placement;
+mod proxy_slot;
+pub mod search;
 mod service;
 mod storage;
 mod units;

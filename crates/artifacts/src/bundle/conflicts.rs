@@ -15,9 +15,9 @@ use straightway_proxy::transfer::{
     TransferStream,
 };
 
+use super::access::ImportAccess;
 use super::reuse::RecordWithMirror;
 use super::update::repository_of;
-use crate::keep::Keeps;
 
 /// What an import would replace.
 #[derive(Default)]
@@ -32,21 +32,21 @@ pub(super) struct Conflicts {
 
 impl Conflicts {
     pub(super) async fn find(
-        keeps: &Keeps,
+        access: &ImportAccess,
         holders: &HolderClient,
         artifacts: &[RecordWithMirror],
     ) -> Self {
         let mut conflicts = Self::default();
         for (position, artifact @ (site, record)) in artifacts.iter().enumerate() {
             let is_package = record.kind.family().is_package();
-            for (file, differs) in compare_with_records(keeps, artifact) {
+            for (file, differs) in compare_with_records(access, artifact) {
                 let Some(hex) = file.blob.clone() else { continue };
                 let path = record.path_of(file);
                 let kept_key = KeepablePath::relative_to(site.route(), &path)
                     .map(|path| Text::from(path.stem()))
-                    .filter(|key| keeps.ledger.read().is_held(key));
+                    .filter(|key| access.ledger.read().is_held(key));
                 let differs = match (differs, &kept_key) {
-                    (None, Some(key)) => has_other_body(keeps, holders, site, (&path, key), file)
+                    (None, Some(key)) => has_other_body(access, holders, site, (&path, key), file)
                         .await
                         .unwrap_or(true),
                     _ => differs == Some(true),
@@ -69,7 +69,7 @@ impl Conflicts {
     /// Makes `bytes` fail before their end replaces a package's file that another command has recorded since [`Self::find`].
     pub(super) fn guard<'a>(
         &'a self,
-        keeps: &'a Keeps,
+        access: &'a ImportAccess,
         artifacts: &'a [RecordWithMirror],
         blob: &'a BundleBlob,
         bytes: TransferStream<'a>,
@@ -83,7 +83,7 @@ impl Conflicts {
                 return Ok(chunk);
             }
             for package in positions.iter().map(|position| &artifacts[*position]) {
-                for (file, differs) in compare_with_records(keeps, package) {
+                for (file, differs) in compare_with_records(access, package) {
                     if differs == Some(true) && file.blob.as_ref() == Some(&blob.hex) {
                         return Err(TransferError::Overtaken(package.1.name()));
                     }
@@ -97,7 +97,7 @@ impl Conflicts {
 
 /// Tells for each file of a version whether the ledger records another digest. `None` if it records none of the same algorithm.
 fn compare_with_records<'a>(
-    keeps: &Keeps,
+    access: &ImportAccess,
     (site, record): &'a RecordWithMirror,
 ) -> Vec<(&'a RecordedFile, Option<bool>)> {
     // Each URL of an image contains its digest.
@@ -106,7 +106,7 @@ fn compare_with_records<'a>(
     }
     let id = repository_of(site, record).version(record.version.as_str());
     let mut digests = HashMap::new();
-    for known in keeps.ledger.read().item(&id).into_iter().flat_map(Item::records) {
+    for known in access.ledger.read().item(&id).into_iter().flat_map(Item::records) {
         digests
             .extend(known.chosen_files().map(|file| (record.path_of(file), file.digest.clone())));
     }
@@ -120,13 +120,13 @@ fn compare_with_records<'a>(
 
 /// Whether `path` is stored with other bytes than those of `file`. A body that breaks off does not count, because the import mends it.
 async fn has_other_body(
-    keeps: &Keeps,
+    access: &ImportAccess,
     holders: &HolderClient,
     site: &TransferMirror,
     (path, key): (&str, &Text),
     file: &RecordedFile,
 ) -> Result<bool, TransferError> {
-    let stored = keeps.contents(&[key.to_string()]).await.pop().unwrap_or_default();
+    let stored = access.files.contents(&[key.to_string()]).await.pop().unwrap_or_default();
     let digest = stored.digest.and_then(|digest| digest.parse().ok());
     let form =
         digest.map_or(EntrySelector::Any, |digest| EntrySelector::Bytes(digest, stored.bytes));

@@ -22,7 +22,7 @@ use super::pieces::PieceWriter;
 use super::readers::note_stored;
 use super::source_file::{FileReading, SourceFile};
 use crate::inventory::{Artifact, ArtifactFile, MissingReason};
-use crate::keep::Keeps;
+use crate::keep::StoredFiles;
 
 /// Maximum total size of the metadata pages that are read for one version.
 const MAX_PAGE_BYTES: u64 = 96 << 20;
@@ -82,12 +82,12 @@ impl ArtifactReader {
     /// Notes in a record of `artifact` who can read it at this site.
     pub(crate) async fn note_readers(
         &self,
-        keeps: &Keeps,
+        stored_files: &StoredFiles,
         artifact: &Artifact,
         record: &mut ArtifactRecord,
     ) -> Result<(), TransferError> {
         let (site, _) = self.begin_record(artifact)?;
-        Box::pin(note_stored((keeps, &self.holders), &site, artifact, record)).await
+        Box::pin(note_stored((stored_files, &self.holders), &site, artifact, record)).await
     }
 
     /// Builds the part of a bundle that describes a version.

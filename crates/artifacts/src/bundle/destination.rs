@@ -10,7 +10,7 @@ use straightway_proxy::transfer::{
     EntrySelector, ExpectedFile, FileShare, HolderCall, HolderClient, TransferError, TransferMirror,
 };
 
-use crate::keep::Keeps;
+use super::access::ImportAccess;
 
 /// Estimated cache space that the metadata of one file takes in addition to the body.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
@@ -57,24 +57,24 @@ impl ImportDestination {
 /// The bodies do not fit, or a member does not respond.
 pub(super) async fn place_bodies(
     holders: &mut HolderClient,
-    keeps: &Keeps,
+    access: &ImportAccess,
     bodies: &[&ImportDestination],
     mode: ImportMode,
 ) -> Result<(), TransferError> {
-    holders.placement = keeps.import_placement(Vec::new()).await;
+    holders.placement = access.files.import_placement(Vec::new()).await;
     // Only check for room if the bodies cannot be reassigned. A blobs-only import writes no artifact records, so requests will look for
     // each body only on the member that owns its key.
     if holders.placement.is_none() || mode == ImportMode::Blobs {
-        return check_capacity(holders, keeps, bodies, 1).await;
+        return check_capacity(holders, access, bodies, 1).await;
     }
-    match check_capacity(holders, keeps, bodies, FREE_SPACE_FACTOR).await {
+    match check_capacity(holders, access, bodies, FREE_SPACE_FACTOR).await {
         Err(error) if error.status() == StatusCode::INSUFFICIENT_STORAGE => {}
         outcome => return outcome,
     }
     let mut unkept_files = Vec::new();
     for body in bodies {
         let request = body.request()?;
-        if !is_kept(keeps, &request) {
+        if !is_kept(access, &request) {
             let key = TransferMirror::stem_of(&request).into();
             unkept_files.push(File {
                 key,
@@ -84,14 +84,14 @@ pub(super) async fn place_bodies(
         }
         tokio::task::consume_budget().await;
     }
-    holders.placement = keeps.import_placement(unkept_files).await;
-    check_capacity(holders, keeps, bodies, 1).await
+    holders.placement = access.files.import_placement(unkept_files).await;
+    check_capacity(holders, access, bodies, 1).await
 }
 
 /// Checks that each member has room for the bytes assigned to it, multiplied by `headroom_factor`.
 async fn check_capacity(
     holders: &HolderClient,
-    keeps: &Keeps,
+    access: &ImportAccess,
     bodies: &[&ImportDestination],
     headroom_factor: u64,
 ) -> Result<(), TransferError> {
@@ -103,7 +103,7 @@ async fn check_capacity(
             let (total, longest_body) =
                 totals.entry(holder).or_insert((FileShare::default(), body));
             // Do not count a kept file, because its space is already reserved.
-            if !is_kept(keeps, &request) {
+            if !is_kept(access, &request) {
                 total.bytes =
                     total.bytes.saturating_add(share.bytes).saturating_add(OVERHEAD_BYTES);
             }
@@ -124,6 +124,6 @@ async fn check_capacity(
     Ok(())
 }
 
-fn is_kept(keeps: &Keeps, request: &ProxyRequest) -> bool {
-    keeps.is_kept_anywhere(request.key())
+fn is_kept(access: &ImportAccess, request: &ProxyRequest) -> bool {
+    access.ledger.responses.is_kept_anywhere(request.key())
 }

@@ -9,6 +9,7 @@ use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
+use super::access::ImportAccess;
 use super::conflicts::Conflicts;
 use super::input::BundleInput;
 use super::readers::note_import;
@@ -21,7 +22,6 @@ use super::source::BlobSource;
 use super::staging::Staging;
 use super::store::{BundleStore, UnfinishedKeys};
 use super::update::{UpdatePlan, repository_of, skip_removed};
-use crate::keep::Keeps;
 
 /// A bundle of which only the list of artifacts has been read.
 pub(crate) struct ListedBundle<'a> {
@@ -89,7 +89,7 @@ impl<'a> ListedBundle<'a> {
     pub(crate) async fn open(
         self,
         proxy: &Proxy,
-        keeps: &Arc<Keeps>,
+        access: &ImportAccess,
         operator: &BundleOperator,
         skips_missing: bool,
         is_trusted: bool,
@@ -97,7 +97,7 @@ impl<'a> ListedBundle<'a> {
         let Self { mut artifacts, digest, mode, input, reused_blobs } = self;
         // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
         let is_for_one_route = operator.route.is_some() && mode == ImportMode::Artifacts;
-        let mut store = BundleStore::new(proxy, keeps, is_for_one_route);
+        let mut store = BundleStore::new(proxy, access, is_for_one_route);
         store.trusts_sender = is_trusted;
         store.record_known_keys(&artifacts, mode).await;
         let sources =
@@ -106,7 +106,7 @@ impl<'a> ListedBundle<'a> {
         let update = if reused_blobs.is_empty() || mode == ImportMode::Blobs {
             UpdatePlan::default()
         } else {
-            let ledger = keeps.ledger.read();
+            let ledger = access.ledger.read();
             skip_removed(&ledger, &digest, &mut artifacts, &reused_blobs, &sources, skips_missing)
         };
         let reused_blobs = needed_sources(&artifacts, reused_blobs, sources)?;
@@ -114,14 +114,14 @@ impl<'a> ListedBundle<'a> {
             for (site, record) in &mut artifacts {
                 note_import(site, record).await;
             }
-            store.conflicts = Box::pin(Conflicts::find(keeps, &store.holders, &artifacts)).await;
+            store.conflicts = Box::pin(Conflicts::find(access, &store.holders, &artifacts)).await;
         }
         Ok(OpenBundle {
             artifacts,
             digest,
             update,
             store,
-            staging: Staging::new(keeps),
+            staging: Staging::new(&access.ledger),
             total_bytes: 0,
             mode,
             input,
@@ -160,7 +160,7 @@ impl OpenBundle<'_> {
             store.store_from(source, others, artifacts, unfinished_keys).await?;
             for blob in staged {
                 let bytes = store.conflicts.guard(
-                    &store.keeps,
+                    &store.access,
                     artifacts,
                     &blob,
                     source.open(&blob).await?,
@@ -169,7 +169,7 @@ impl OpenBundle<'_> {
             }
         }
         while let Some((blob, bytes)) = input.next_blob().await? {
-            let bytes = store.conflicts.guard(&store.keeps, artifacts, &blob, bytes);
+            let bytes = store.conflicts.guard(&store.access, artifacts, &blob, bytes);
             store.store_or_stage(&blob, bytes, staging, unfinished_keys).await?;
         }
         let mut destinations = Vec::new();
@@ -212,7 +212,7 @@ impl OpenBundle<'_> {
         if self.mode == ImportMode::Blobs {
             return report;
         }
-        let ledger = self.store.keeps.ledger.read();
+        let ledger = self.store.access.ledger.read();
         let removals = PastRemovals::of(&ledger);
         report.skipped_tags = self.update.skip_removed_tags(&ledger, &mut self.artifacts);
         let own_artifacts = self.artifacts.iter().filter(|(_, record)| record.is_own);

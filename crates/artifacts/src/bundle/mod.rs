@@ -1,4 +1,5 @@
 //! Imports and exports bundles, without contacting an origin.
+mod access;
 mod conflicts;
 mod describe;
 mod destination;
@@ -18,6 +19,7 @@ mod staging;
 mod store;
 mod update;
 
+pub(crate) use access::ImportAccess;
 pub use blake3::{Hash as Blake3, Hasher as Blake3Hasher};
 pub(crate) use describe::ArtifactReader;
 pub use export::BundleExport;

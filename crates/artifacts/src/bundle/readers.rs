@@ -18,7 +18,7 @@ use straightway_proxy::{ProxyRequest, Routes};
 
 use super::store::MAX_CONCURRENT_CALLS;
 use crate::inventory::Artifact;
-use crate::keep::Keeps;
+use crate::keep::StoredFiles;
 
 /// Notes that an import opens the files which it brings to all clients of `site`.
 pub(super) async fn note_import(site: &TransferMirror, record: &mut ArtifactRecord) {
@@ -37,7 +37,7 @@ pub(super) async fn note_import(site: &TransferMirror, record: &mut ArtifactReco
 
 /// Notes what the caches have of `record` for the clients of `site` that send no login.
 pub(super) async fn note_stored(
-    (keeps, holders): (&Keeps, &HolderClient),
+    (stored_files, holders): (&StoredFiles, &HolderClient),
     site: &TransferMirror,
     artifact: &Artifact,
     record: &mut ArtifactRecord,
@@ -48,7 +48,7 @@ pub(super) async fn note_stored(
     for start in (0..record.files.len()).step_by(MAX_CONCURRENT_CALLS) {
         let batch = record.files[start..].iter().take(MAX_CONCURRENT_CALLS);
         let lookups: Vec<_> =
-            batch.map(|file| find_readers(keeps, holders, site, record, file)).collect();
+            batch.map(|file| find_readers(stored_files, holders, site, record, file)).collect();
         let found = try_join_all(lookups).await?;
         for (file, readers) in record.files[start..].iter_mut().zip(found) {
             file.readers = readers;
@@ -111,7 +111,7 @@ fn is_surely_imported(
 }
 
 async fn find_readers(
-    keeps: &Keeps,
+    stored_files: &StoredFiles,
     holders: &HolderClient,
     site: &TransferMirror,
     record: &ArtifactRecord,
@@ -132,7 +132,7 @@ async fn find_readers(
         }
         // A file that is lost for all clients retains its earlier note.
         let stem = KeepablePath::relative_to(route, &path).map(|path| path.stem());
-        let content = keeps.contents(stem.as_slice()).await.pop().unwrap_or_default();
+        let content = stored_files.contents(stem.as_slice()).await.pop().unwrap_or_default();
         if content.is_reachable_by_url() && content.part > Completeness::Nothing {
             readers = FileReaders::new(scope, Audience::Logins);
         }

@@ -17,6 +17,7 @@ use straightway_proxy::transfer::{
     BundleOperator, EntrySelector, TransferError, TransferMirror, TransferStream,
 };
 
+use super::access::ImportAccess;
 use super::conflicts::Conflicts;
 use super::destination::ImportDestination;
 use super::import::find_sites;
@@ -27,7 +28,7 @@ use super::reuse::RecordWithMirror;
 use super::source::BlobSource;
 use super::store::{BundleStore, UnfinishedKeys};
 use super::update::repository_of;
-use crate::keep::Keeps;
+use crate::ledger::SiteLedger;
 
 /// A bundle whose metadata has been read, and the lost files that it can replace.
 pub(crate) struct BundleRepair<'a> {
@@ -59,7 +60,7 @@ impl<'a> BundleRepair<'a> {
     /// Reads a bundle's metadata, and reads each kept file that the bundle lists back from the disks.
     pub(crate) async fn plan(
         proxy: &Proxy,
-        keeps: &Arc<Keeps>,
+        access: &ImportAccess,
         operator: &BundleOperator,
         mode: ImportMode,
         stream: TransferStream<'a>,
@@ -83,12 +84,12 @@ impl<'a> BundleRepair<'a> {
             offers,
             checked_keys: HashSet::new(),
             bundle,
-            store: BundleStore::new(proxy, keeps, false),
+            store: BundleStore::new(proxy, access, false),
             input,
         };
         for (mirror, site) in mirrors {
-            for id in kept_versions(keeps, mirror) {
-                let Some(item) = keeps.ledger.read().item(&id).cloned() else { continue };
+            for id in kept_versions(&access.ledger, mirror) {
+                let Some(item) = access.ledger.read().item(&id).cloned() else { continue };
                 let records: Vec<_> = item.records().collect();
                 for mut record in records {
                     record.files = repair.plan_version(&site, &item, &record).await?;
@@ -115,16 +116,16 @@ impl<'a> BundleRepair<'a> {
         unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let Self { records, lost_names, store, input, .. } = self;
-        store.conflicts = Box::pin(Conflicts::find(&store.keeps, &store.holders, records)).await;
+        store.conflicts = Box::pin(Conflicts::find(&store.access, &store.holders, records)).await;
         if let Some(key) = store.conflicts.kept_keys.iter().next() {
             return Err(TransferError::Overtaken(key.to_string()));
         }
-        store.holders.placement = store.keeps.import_placement(Vec::new()).await;
+        store.holders.placement = store.access.files.import_placement(Vec::new()).await;
         if let Some((source, blobs)) = input.take_source() {
             store.store_from(source, blobs, records, unfinished_keys).await?;
         }
         while let Some((blob, bytes)) = input.next_blob().await? {
-            let bytes = store.conflicts.guard(&store.keeps, records, &blob, bytes);
+            let bytes = store.conflicts.guard(&store.access, records, &blob, bytes);
             store.store_blob(&blob, bytes, unfinished_keys).await?;
         }
         let mut destinations: Vec<_> = store.bodies.values().flatten().cloned().collect();
@@ -141,7 +142,7 @@ impl<'a> BundleRepair<'a> {
         item: &Item,
         record: &ArtifactRecord,
     ) -> Result<Vec<RecordedFile>, TransferError> {
-        let routes = self.store.keeps.routes();
+        let routes = self.store.access.proxy.routes();
         let mut lost_files = Vec::new();
         for (path, file, entry) in self.offered_files(site, item, record) {
             let mut lost = self.lost_parts(&path, &entry).await?;
@@ -227,19 +228,19 @@ impl<'a> BundleRepair<'a> {
 
     /// Returns the parts of a kept file of which no member has a sound copy.
     async fn lost_parts(&mut self, path: &str, entry: &File) -> Result<FileParts, TransferError> {
-        let keeps = &self.store.keeps;
+        let access = &self.store.access;
         let mut stems = Vec::new();
         for key in [Some(&entry.key), entry.blob.as_ref()] {
             let Some(key) = key else { continue };
             if self.checked_keys.insert(key.clone()) {
-                let check = Box::pin(keeps.read_back(key)).await;
-                check.covers_all(keeps.local_id()).map_err(|reason| {
+                let check = Box::pin(access.checker.read_back(key)).await;
+                check.covers_all(access.members.local_id()).map_err(|reason| {
                     TransferError::Unverifiable(path.to_owned(), reason.to_string())
                 })?;
             }
             stems.push(key.to_string());
         }
-        let contents = keeps.contents(&stems).await;
+        let contents = access.files.contents(&stems).await;
         let has_body =
             |at: usize| contents.get(at).is_some_and(|stem| stem.part == Completeness::Body);
         let name = matches!(contents.first(), Some(stem) if stem.is_reachable_by_url());
@@ -270,8 +271,8 @@ fn offer_key(repository: &str, digest: Digest) -> OfferKey {
     (digest, repository)
 }
 
-fn kept_versions(keeps: &Keeps, mirror: MirrorId) -> Vec<ItemId> {
-    let ledger = keeps.ledger.read();
+fn kept_versions(ledger: &SiteLedger, mirror: MirrorId) -> Vec<ItemId> {
+    let ledger = ledger.read();
     let versions = ledger.versions_from(RepositoryId::new(mirror, ""));
     versions.filter(|(_, item)| item.is_held()).map(|(id, _)| id.clone()).collect()
 }

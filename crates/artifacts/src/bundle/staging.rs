@@ -11,7 +11,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::task::spawn_blocking;
 
-use crate::keep::Keeps;
+use crate::ledger::SiteLedger;
 
 /// The space that staging leaves free on a member, which stops if its Raft log cannot grow.
 const MEMBER_RESERVE_BYTES: u64 = 64 << 20;
@@ -27,10 +27,10 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    pub(super) fn new(keeps: &Keeps) -> Self {
+    pub(super) fn new(ledger: &SiteLedger) -> Self {
         Self {
-            folder: keeps.storage().checks_file.with_file_name(""),
-            reserve_bytes: keeps.cluster().map_or(0, |_| MEMBER_RESERVE_BYTES),
+            folder: ledger.copy.storage.checks_file.with_file_name(""),
+            reserve_bytes: ledger.cluster().map_or(0, |_| MEMBER_RESERVE_BYTES),
             file: None,
             blobs: Vec::new(),
         }

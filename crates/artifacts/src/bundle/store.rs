@@ -1,6 +1,5 @@
 //! [`BundleStore`]: writes the files of a bundle and their name entries (URL-to-file mappings) to the caches.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -16,6 +15,7 @@ use straightway_proxy::transfer::{
 };
 use straightway_proxy::{Proxy, ProxyRequest};
 
+use super::access::ImportAccess;
 use super::conflicts::Conflicts;
 use super::destination::{ImportDestination, place_bodies};
 use super::input::verify_blob;
@@ -23,7 +23,6 @@ use super::reuse::{RecordWithMirror, ReuseSource, missing_files_error};
 use super::seal;
 use super::source::{BlobSource, for_each_blob};
 use super::staging::Staging;
-use crate::keep::Keeps;
 
 /// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
 pub(super) const MAX_CONCURRENT_CALLS: usize = 16;
@@ -31,7 +30,7 @@ pub(super) const MAX_CONCURRENT_CALLS: usize = 16;
 /// The writes of one import or repair.
 pub(super) struct BundleStore {
     pub(super) holders: HolderClient,
-    pub(super) keeps: Arc<Keeps>,
+    pub(super) access: ImportAccess,
     /// The keys of the bodies that were kept or imported before this import.
     known_keys: HashSet<String>,
     /// Whether the operator has restricted the import to one route, so that no other route may serve the imported files.
@@ -49,10 +48,10 @@ pub(super) struct BundleStore {
 pub(super) type UnfinishedKeys = Mutex<BTreeSet<String>>;
 
 impl BundleStore {
-    pub(super) fn new(proxy: &Proxy, keeps: &Arc<Keeps>, is_for_one_route: bool) -> Self {
+    pub(super) fn new(proxy: &Proxy, access: &ImportAccess, is_for_one_route: bool) -> Self {
         Self {
             holders: proxy.holders(),
-            keeps: keeps.clone(),
+            access: access.clone(),
             known_keys: HashSet::new(),
             is_for_one_route,
             trusts_sender: true,
@@ -73,7 +72,7 @@ impl BundleStore {
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
         {
             if let Ok(request) = self.request(&destination)
-                && self.keeps.ledger.read().uses(request.key())
+                && self.access.ledger.read().uses(request.key())
             {
                 self.known_keys.insert(request.key().to_owned());
             }
@@ -103,7 +102,7 @@ impl BundleStore {
             }
         }
         let bodies: Vec<_> = self.bodies.values().flatten().collect();
-        place_bodies(&mut self.holders, &self.keeps, &bodies, mode).await?;
+        place_bodies(&mut self.holders, &self.access, &bodies, mode).await?;
         Ok(total_bytes)
     }
 
@@ -148,7 +147,7 @@ impl BundleStore {
                 let sealed_hash =
                     if self.trusts_sender { source.sealed_hash(&blob).await } else { None };
                 let bytes =
-                    self.conflicts.guard(&self.keeps, artifacts, &blob, source.open(&blob).await?);
+                    self.conflicts.guard(&self.access, artifacts, &blob, source.open(&blob).await?);
                 self.write_copies(&blob, rest, bytes, sealed_hash, unfinished_keys).await
             }
             .boxed()
@@ -231,7 +230,8 @@ impl BundleStore {
             if !request.is_for_shared_body() {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
-            let _import_guard = self.keeps.register_import(TransferMirror::stem_of(&request));
+            let _import_guard =
+                self.access.members.register_import(TransferMirror::stem_of(&request));
             unfinished_keys.lock().insert(request.key().to_owned());
             self.holders.store(&request, (&headers, &digests), (blob.len, bytes)).await?;
             unfinished_keys.lock().remove(request.key());
@@ -350,8 +350,8 @@ impl BundleStore {
         {
             return Ok(false);
         }
-        let check = Box::pin(self.keeps.read_back(request.key())).await;
-        match check.covers_all(self.keeps.local_id()) {
+        let check = Box::pin(self.access.checker.read_back(request.key())).await;
+        match check.covers_all(self.access.members.local_id()) {
             Ok(true) => self.is_stored(destination).await,
             Ok(false) => self.is_stored_at_holder(destination, false).await,
             Err(reason) => {

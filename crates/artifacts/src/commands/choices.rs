@@ -1,13 +1,34 @@
-//! Handles `GET /api/choices`, from which `warm --keep` learns the files that it carries over to the next version of a branch or tag.
-use straightway_ledger::{Item, Ledger, MirrorId, RepositoryId};
-use straightway_mirrors::{ArtifactName, Family};
+//! Handles `GET /api/choices`, from which `warm --keep` learns the files that it carries over to the next version of a branch or tag,
+//! and `POST /api/choices`.
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+use straightway_ledger::{Item, Ledger, MirrorId, RepositoryId};
+use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::{ArtifactName, Family};
+use straightway_proxy::transfer::BundleOperator;
+
+use super::records::{LedgerAdditions, RecordWriter, paths_of};
 use crate::error::KeepError;
 use crate::keep::messages::{ChoiceQuery, KeptChoice};
-use crate::ledger::{mirror_of, tag_owner};
-use crate::service::Artifacts;
+use crate::keep::{Keeps, resolve};
+use crate::ledger::{Requester, SiteLedger, mirror_of, tag_owner};
+use crate::proxy_slot::ProxySlot;
 
-impl Artifacts {
+/// Serves `/api/choices`: the files of a version that are wanted.
+#[derive(Debug)]
+pub struct Choices {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    records: Arc<RecordWriter>,
+}
+
+impl Choices {
+    pub(crate) fn new(keeps: &Keeps, records: &Arc<RecordWriter>) -> Self {
+        Self { ledger: keeps.ledger.clone(), proxy: keeps.proxy.clone(), records: records.clone() }
+    }
+
     /// Lists the files that are kept for a branch of a model or a tag of an image.
     ///
     /// # Errors
@@ -19,10 +40,43 @@ impl Artifacts {
             .ok_or_else(|| KeepError::Invalid("give a model or an image as ?name=".to_owned()))?;
         self.ledger.require_current().await?;
         let path = if query.path.is_empty() { name.kind.about().path } else { &query.path };
-        let routes = self.keeps.routes();
+        let routes = self.proxy.routes();
         let mirror =
             routes.choose(&query.host, path).ok().flatten().and_then(|route| mirror_of(route));
         Ok(mirror.map(|mirror| choices_at(&self.ledger.read(), &mirror, &name)).unwrap_or_default())
+    }
+
+    /// Handles `POST /api/choices`. For each model in `names`, marks the files that are neither stored nor kept as deliberately omitted, so
+    /// that the model counts as complete.
+    ///
+    /// # Errors
+    /// A cache cannot be read, or the ledger cannot take a change now.
+    #[inline(never)]
+    pub fn mark_omitted_files<'a>(
+        &'a self,
+        operator: &'a BundleOperator,
+        names: Vec<ArtifactName>,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<(), KeepError>> {
+        Box::pin(async move {
+            self.ledger.require_current().await?;
+            let since = self.ledger.read().last_change_number();
+            let records = self.records.build_records(operator, names, &BTreeSet::new()).await?;
+            let wanted_paths: Vec<_> = records
+                .iter()
+                .map(|(route, record)| {
+                    paths_of(route, &operator.host, record, |file| !file.is_omitted)
+                })
+                .collect();
+            let resolved_paths = resolve(None, &self.proxy.routes(), &wanted_paths).await;
+            let mut additions = LedgerAdditions::default();
+            for ((route, record), paths) in records.into_iter().zip(resolved_paths) {
+                additions
+                    .add_record(&self.ledger.read(), &route, record, RecordReason::Chosen)
+                    .files = paths.files.into_values().collect();
+            }
+            self.records.commit_records(additions, since, requester).await
+        })
     }
 }
 

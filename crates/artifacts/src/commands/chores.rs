@@ -5,21 +5,21 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use straightway_cluster::timer::next_check;
-use straightway_ledger::{Action, Command, Expiry, ExpiryTracker, ItemId};
+use straightway_ledger::{Action, Command, Discard, Expiry, ExpiryTracker, ItemId, Removal};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordReason;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::records::LedgerAdditions;
+use super::evicted::EvictedVersions;
+use super::records::{LedgerAdditions, RecordWriter};
 use crate::error::KeepError;
-use crate::inventory::RecordRemoval;
-use crate::keep::{self, versions_of};
-use crate::ledger::{Requester, address_changes};
-use crate::service::Artifacts;
+use crate::keep::{Keeps, Leases, MemberCaches};
+use crate::ledger::{Requester, SiteLedger, address_changes};
+use crate::proxy_slot::ProxySlot;
+use crate::search::Finder;
 
 /// The key that is hashed to choose the member responsible for background maintenance.
 const MAINTENANCE_KEY: &str = "records";
@@ -31,20 +31,44 @@ const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks for expired keeps and leases, both of which protect files from eviction.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-impl Artifacts {
-    /// Runs the background tasks until the future is dropped: keeps the ledger in sync and tidy, and reports and repairs lost files.
-    #[inline(never)]
-    pub fn maintain(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            tokio::join!(
-                Box::pin(self.ledger.maintain()),
-                keep::watch(&self.keeps),
-                Box::pin(self.run_expiry()),
-                Box::pin(self.run_ledger_cleanup()),
-                Box::pin(self.watch_members()),
-                Box::pin(self.track_mirror_addresses())
-            );
-        })
+/// Makes the changes of the ledger that no operator asks for.
+#[derive(Debug)]
+pub(crate) struct Chores {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    members: Arc<MemberCaches>,
+    leases: Arc<Leases>,
+    finder: Arc<Finder>,
+    records: Arc<RecordWriter>,
+    evicted: Arc<EvictedVersions>,
+}
+
+impl Chores {
+    pub(crate) fn new(
+        keeps: &Keeps,
+        finder: &Arc<Finder>,
+        records: &Arc<RecordWriter>,
+        evicted: &Arc<EvictedVersions>,
+    ) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            members: keeps.members.clone(),
+            leases: keeps.leases.clone(),
+            finder: finder.clone(),
+            records: records.clone(),
+            evicted: evicted.clone(),
+        }
+    }
+
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(&self) {
+        tokio::join!(
+            Box::pin(self.run_expiry()),
+            Box::pin(self.run_ledger_cleanup()),
+            Box::pin(self.watch_members()),
+            Box::pin(self.track_mirror_addresses())
+        );
     }
 
     async fn run_expiry(&self) {
@@ -58,10 +82,10 @@ impl Artifacts {
                 drop(ledger_changes.changed().await);
             }
             sleep_until(next_check(EXPIRY_CHECK_INTERVAL)).await;
-            if let Err(error) = self.keeps.end_abandoned_leases().await {
+            if let Err(error) = self.leases.end_abandoned().await {
                 tracing::debug!(%error, "the lease of a command that has left has not ended yet");
             }
-            if !self.keeps.should_run_task(MAINTENANCE_KEY) {
+            if !self.members.should_run_task(MAINTENANCE_KEY) {
                 expiry_watch = ExpiryTracker::default();
                 continue;
             }
@@ -111,7 +135,7 @@ impl Artifacts {
     }
 
     fn note_members(&self, members: &[u64]) {
-        if let Some(proxy) = self.keeps.proxy() {
+        if let Some(proxy) = self.proxy.get() {
             proxy.pulls().record_members(members);
         }
     }
@@ -119,7 +143,7 @@ impl Artifacts {
     /// Periodically passes the cluster's member list to the download statistics. Also finishes deferred cleanup. If an artifact was removed
     /// while a member was unreachable, this frees its unused blobs once all members are reachable again.
     async fn watch_members(&self) {
-        let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
+        let Some(cluster) = self.ledger.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.ledger.unnamed_blobs;
         let mut interval = REMOVAL_CHECK_INTERVAL;
         loop {
@@ -146,12 +170,29 @@ impl Artifacts {
         }
     }
 
+    /// Removes each blob in `blobs` that no stored URL on any member refers to.
+    ///
+    /// # Errors
+    /// A member does not answer.
+    async fn free_unreferenced_blobs(&self, blobs: &BTreeSet<String>) -> Result<(), KeepError> {
+        let (referenced_blobs, missing_members) =
+            self.finder.with_inventory(|inventory| inventory.referenced_blobs()).await?;
+        if let Some(member) = missing_members.into_iter().next() {
+            return Err(KeepError::MemberUnreachable(member.reason));
+        }
+        let unreferenced_blobs = blobs.iter().filter(|blob| !referenced_blobs.contains(*blob));
+        let discards = unreferenced_blobs.map(|blob| Discard::Stem(blob.as_str().into())).collect();
+        let command = Command::Remove(Removal { discards, ..Removal::default() });
+        let stamp = Requester::default().stamp(now_ms());
+        self.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
+    }
+
     async fn track_mirror_addresses(&self) {
         let ledger = &self.ledger;
         loop {
-            let changes = address_changes(&ledger.read(), &self.keeps.routes());
+            let changes = address_changes(&ledger.read(), &self.proxy.routes());
             if !changes.is_empty()
-                && self.keeps.should_run_task(MAINTENANCE_KEY)
+                && self.members.should_run_task(MAINTENANCE_KEY)
                 && ledger.are_peers_current().await
             {
                 for command in changes {
@@ -170,7 +211,7 @@ impl Artifacts {
     async fn run_ledger_cleanup(&self) {
         let log_error = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
         loop {
-            while !self.keeps.should_run_task(MAINTENANCE_KEY)
+            while !self.members.should_run_task(MAINTENANCE_KEY)
                 || !self.ledger.are_peers_current().await
             {
                 sleep_until(next_check(MAINTENANCE_CHECK_INTERVAL)).await;
@@ -178,8 +219,8 @@ impl Artifacts {
             self.create_missing_records().await.unwrap_or_else(log_error);
             self.ledger.drop_legacy_keeps().await.unwrap_or_else(log_error);
             sleep(CLEANUP_INTERVAL).await;
-            if self.keeps.should_run_task(MAINTENANCE_KEY) {
-                self.forget_evicted_versions().await.unwrap_or_else(log_error);
+            if self.members.should_run_task(MAINTENANCE_KEY) {
+                self.evicted.forget().await.unwrap_or_else(log_error);
             }
         }
     }
@@ -207,7 +248,7 @@ impl Artifacts {
         }
         let mut additions = LedgerAdditions::default();
         for (route, record) in
-            self.build_records(&BundleOperator::default(), names, &BTreeSet::new()).await?
+            self.records.build_records(&BundleOperator::default(), names, &BTreeSet::new()).await?
         {
             let mut candidates = path_items
                 .get(&(record.kind.name(), Some(record.version.clone())))
@@ -219,31 +260,6 @@ impl Artifacts {
             additions.add_record(&ledger.read(), &route, record, RecordReason::Kept).takes_over =
                 replaced_item;
         }
-        self.commit_records(additions, since, &Requester::default()).await
-    }
-
-    /// Removes a version's record from the ledger once all its files have been evicted. Skips versions that are protected from eviction,
-    /// and versions whose origin has no route. Removes nothing while a member is unreachable.
-    pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
-        let ledger = &self.ledger;
-        for kind in self.keeps.routes().kinds() {
-            let as_of = ledger.read().position().clone();
-            if versions_of(&ledger.read(), &ArtifactName::all(kind)).all(|(_, item)| item.is_held())
-            {
-                continue;
-            }
-            let (unused_records, missing_members) =
-                self.with_inventory(move |inventory| inventory.unused_records(kind)).await?;
-            let items: Vec<_> = unused_records.iter().flat_map(RecordRemoval::items).collect();
-            if missing_members.is_empty() && !items.is_empty() {
-                ledger
-                    .commit(
-                        Requester::default().stamp(now_ms()),
-                        Action::Commit(None, Command::Forget { items, as_of }),
-                    )
-                    .await?;
-            }
-        }
-        Ok(())
+        self.records.commit_records(additions, since, &Requester::default()).await
     }
 }

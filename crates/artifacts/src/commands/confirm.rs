@@ -1,10 +1,12 @@
 //! `confirm`: the operator accepts the ledger and the disks that this node has found at its start.
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::error::KeepError;
-use crate::ledger::{UnexpectedLedger, run_detached};
-use crate::service::Artifacts;
+use crate::keep::Keeps;
+use crate::ledger::{SiteLedger, UnexpectedLedger, run_detached};
 
 /// The answer of `POST /api/confirm`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -17,7 +19,17 @@ pub struct Confirmation {
     pub disks: Vec<String>,
 }
 
-impl Artifacts {
+/// Reports an unexpected ledger, and runs `confirm`.
+#[derive(Debug)]
+pub struct Confirmer {
+    ledger: Arc<SiteLedger>,
+}
+
+impl Confirmer {
+    pub(crate) fn new(keeps: &Keeps) -> Self {
+        Self { ledger: keeps.ledger.clone() }
+    }
+
     /// How the ledger differs from the one of the node's earlier runs, until the operator confirms it.
     pub fn unexpected_ledger(&self) -> Option<UnexpectedLedger> {
         self.ledger.unexpected()

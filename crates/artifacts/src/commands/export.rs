@@ -16,12 +16,12 @@ use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
 
 use super::locked;
-use super::names::no_match_text;
 use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
-use crate::ledger::LOST_LEDGER_ADVICE;
-use crate::service::Artifacts;
+use crate::keep::{KeepStatus, Keeps};
+use crate::ledger::{LOST_LEDGER_ADVICE, SiteLedger};
+use crate::search::{Finder, no_match_text};
 
 const KEEP_ADVICE: &str = "warm or import with --keep first, or export names without --kept";
 
@@ -83,7 +83,19 @@ struct ExportSelection {
     warnings: Vec<String>,
 }
 
-impl Artifacts {
+/// Runs `export`. It changes nothing.
+#[derive(Debug)]
+pub struct Exporter {
+    ledger: Arc<SiteLedger>,
+    status: Arc<KeepStatus>,
+    finder: Arc<Finder>,
+}
+
+impl Exporter {
+    pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>) -> Self {
+        Self { ledger: keeps.ledger.clone(), status: keeps.status.clone(), finder: finder.clone() }
+    }
+
     /// Prepares an export: selects the requested artifacts and builds their file lists. Changes nothing, and contacts no origin.
     ///
     /// # Errors
@@ -99,7 +111,7 @@ impl Artifacts {
             if request.kept && !self.ledger.wait_for_catch_up().await {
                 self.ledger.require_current().await?;
             }
-            let mut selection = select_artifacts(self, &request).await?;
+            let mut selection = self.select_artifacts(&request).await?;
             let reader = ArtifactReader::new(proxy, operator);
             if request.partial && self.ledger.is_lost() {
                 let describing = salvage::describe_tarballs(&reader, &mut selection.artifacts);
@@ -117,7 +129,8 @@ impl Artifacts {
                 || artifacts.iter().any(|artifact| artifact.name.kind.family() != Family::Hub);
             let earlier_files =
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
-            let artifacts = self.with_withdrawals(self.with_aliases(artifacts).await).await?;
+            let artifacts =
+                self.with_withdrawals(self.finder.with_aliases(artifacts).await).await?;
             let unwanted_warnings = artifacts.iter().filter_map(unwanted_warning).collect();
             let mut builder = ExportBuilder::new(reader, earlier_files, request.verify);
             let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
@@ -132,6 +145,179 @@ impl Artifacts {
         })
     }
 
+    /// Selects the stored artifacts that `request` asks for.
+    async fn select_artifacts(
+        &self,
+        request: &ExportRequest,
+    ) -> Result<ExportSelection, KeepError> {
+        let exports_all = request.names.is_empty() && request.locked.is_empty();
+        if exports_all && !request.kept {
+            return Err(KeepError::Invalid(
+                "names is empty; give at least one, or set kept".to_owned(),
+            ));
+        }
+        let mut selection = ExportSelection::default();
+        selection.warnings.extend(check_ledger(&self.ledger, request)?);
+        let mut first_error = None;
+        let mut names = Vec::new();
+        for input in &request.names {
+            names.push((input.clone(), self.finder.parse_required_name(input, true)?));
+        }
+        if exports_all {
+            let ledger = self.ledger.read();
+            selection.warnings.extend(kept::unexportable_warning(&ledger));
+            // Include the mirror kinds that have no route, so that their kept versions are not left out silently.
+            let kinds = RecordKind::ALL.iter().map(|kind| kind.preset());
+            names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
+        }
+        for (input, name) in names {
+            let kind = name.kind.record_kind().ok_or_else(|| {
+                KeepError::Invalid(format!("only {} can be exported", RecordKind::list_prefixes()))
+            })?;
+            let (mut matches, missing_members) = if request.kept {
+                self.select_kept(request, (&input, &name), &mut selection).await?
+            } else {
+                self.finder.select(&input, Artifact::is_default).await?
+            };
+            if request.partial && !request.kept {
+                selection.warnings.extend(salvage::describe(&self.ledger.read(), &mut matches));
+            }
+            if request.kept && matches.is_empty() {
+                continue;
+            }
+            // A partial backup goes on, because other kinds may have something.
+            let has_nothing =
+                !(exports_all && request.partial || matches.iter().any(can_export_partially));
+            let may_be_incomplete =
+                has_nothing || !request.partial && !matches.iter().all(is_kept_and_complete);
+            if let Some(member) = missing_members.first().filter(|_| may_be_incomplete) {
+                return Err(member_unreachable_error(member, has_nothing));
+            }
+            if matches.is_empty() {
+                return Err(KeepError::NotFound(no_match_text(&name)));
+            }
+            selection.missing_members.extend(missing_members.iter().map(|member| member.id));
+            let first_incomplete = matches.iter().find(|artifact| !artifact.has_all_parts());
+            match first_incomplete.map(|artifact| incomplete_error(&self.status, artifact, kind)) {
+                Some(_) if self.ledger.is_lost() && !request.partial => {
+                    return Err(KeepError::Conflict(LOST_LEDGER_ADVICE.to_owned()));
+                }
+                Some(error) if !request.partial => return Err(error),
+                error => first_error = first_error.or(error),
+            }
+            for artifact in matches {
+                if can_export_partially(&artifact) {
+                    for attachment in
+                        artifact.attachments.iter().filter(|attachment| !attachment.is_complete)
+                    {
+                        let version =
+                            Some(attachment.tag.as_ref().unwrap_or(&attachment.digest).clone());
+                        selection
+                            .omitted_names
+                            .push(ArtifactName { version, ..artifact.name.clone() }.to_string());
+                    }
+                    selection.artifacts.push(artifact);
+                } else {
+                    selection.omitted_names.push(artifact.versioned_name().to_string());
+                }
+            }
+            check_size(request, &selection.artifacts)?;
+        }
+        self.select_locked(request, &mut selection).await?;
+        if selection.artifacts.is_empty() {
+            return Err(first_error.unwrap_or_else(|| {
+                KeepError::NotFound(format!("there is no kept artifact to export; {KEEP_ADVICE}"))
+            }));
+        }
+        Ok(selection)
+    }
+
+    /// Selects the kept versions that match `name`, which was parsed from the user's `input`. Fails if nothing matches, unless the name
+    /// selects a whole mirror kind such as `npm:`.
+    async fn select_kept(
+        &self,
+        request: &ExportRequest,
+        (input, name): (&str, &ArtifactName),
+        export_selection: &mut ExportSelection,
+    ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
+        let (selection, missing_members) =
+            kept::select(&self.ledger, &self.finder, input, name, request.partial).await?;
+        if let Some(absent_name) = selection.absent_names.first().filter(|_| !request.partial) {
+            return Err(KeepError::Conflict(format!(
+                "{absent_name} is kept, but no mirror has its files; restore its route, warm or import it, or export the others with --partial"
+            )));
+        }
+        if selection.artifacts.is_empty()
+            && selection.absent_names.is_empty()
+            && !request.names.is_empty()
+        {
+            let message = format!("nothing that is kept matches {name}");
+            if !input.ends_with(':') {
+                return Err(KeepError::NotFound(format!("{message}; {KEEP_ADVICE}")));
+            }
+            export_selection.warnings.push(message);
+        }
+        export_selection.omitted_names.extend(selection.absent_names);
+        export_selection.warnings.extend(selection.warnings);
+        Ok((selection.artifacts, missing_members))
+    }
+
+    /// Selects the packages of the request's lock files. Scans the cache keys only once per package kind, because a lock file may list
+    /// thousands of packages.
+    async fn select_locked(
+        &self,
+        request: &ExportRequest,
+        selection: &mut ExportSelection,
+    ) -> Result<(), KeepError> {
+        let mut stored_artifacts = Vec::new();
+        let mut missing_members = Vec::new();
+        for kind in RecordKind::ALL {
+            if !kind.family().is_package() {
+                continue;
+            }
+            if request.locked.iter().any(|package| package.name.kind == kind.preset()) {
+                let kind_prefix =
+                    self.finder.parse_required_name(&format!("{}:", kind.name()), true)?;
+                let (mut matches, missing) = self.finder.find(&kind_prefix).await?;
+                if request.kept {
+                    matches = kept::select_from_stored(&self.ledger.read(), &kind_prefix, &matches)
+                        .artifacts;
+                }
+                missing_members.extend(missing);
+                stored_artifacts.extend(matches);
+            }
+        }
+        let (matches, missing_packages) =
+            locked::select(&request.locked, &stored_artifacts, &mut selection.warnings);
+        let may_be_incomplete =
+            !missing_packages.is_empty() || !matches.iter().all(is_kept_and_complete);
+        if let Some(member) =
+            missing_members.first().filter(|_| may_be_incomplete && !request.partial)
+        {
+            return Err(member_unreachable_error(member, false));
+        }
+        selection.missing_members.extend(missing_members.iter().map(|member| member.id));
+        // If a version was also selected by name, all its files are already included. Only add its lock files.
+        let key = |artifact: &Artifact| {
+            (artifact.route.name().to_string(), artifact.versioned_name().to_string())
+        };
+        let index_by_key: BTreeMap<_, usize> =
+            selection.artifacts.iter().map(key).zip(0..).collect();
+        for artifact in matches {
+            match index_by_key.get(&key(&artifact)) {
+                Some(index) => selection.artifacts[*index].locks.extend(artifact.locks),
+                None => selection.artifacts.push(artifact),
+            }
+        }
+        if !missing_packages.is_empty() && (!request.partial || selection.artifacts.is_empty()) {
+            return Err(locked::missing_packages_error(&missing_packages, request.kept));
+        }
+        selection
+            .omitted_names
+            .extend(missing_packages.iter().map(|(package, _)| package.name.to_string()));
+        Ok(())
+    }
+
     /// Finds the withdrawn files of the versions that have no record.
     async fn with_withdrawals(
         &self,
@@ -140,7 +326,7 @@ impl Artifacts {
         if artifacts.iter().all(|artifact| artifact.later_pages.is_none()) {
             return Ok(artifacts);
         }
-        let search = self.with_inventory(move |inventory| {
+        let search = self.finder.with_inventory(move |inventory| {
             for artifact in &mut artifacts {
                 inventory.find_withdrawals(artifact);
             }
@@ -229,101 +415,11 @@ fn force_requested_content(
     files.collect()
 }
 
-/// Selects the stored artifacts that `request` asks for.
-async fn select_artifacts(
-    artifacts: &Artifacts,
-    request: &ExportRequest,
-) -> Result<ExportSelection, KeepError> {
-    let exports_all = request.names.is_empty() && request.locked.is_empty();
-    if exports_all && !request.kept {
-        return Err(KeepError::Invalid(
-            "names is empty; give at least one, or set kept".to_owned(),
-        ));
-    }
-    let mut selection = ExportSelection::default();
-    selection.warnings.extend(check_ledger(artifacts, request)?);
-    let mut first_error = None;
-    let mut names = Vec::new();
-    for input in &request.names {
-        names.push((input.clone(), artifacts.parse_required_name(input, true)?));
-    }
-    if exports_all {
-        let ledger = artifacts.keeps.ledger.read();
-        selection.warnings.extend(kept::unexportable_warning(&ledger));
-        // Include the mirror kinds that have no route, so that their kept versions are not left out silently.
-        let kinds = RecordKind::ALL.iter().map(|kind| kind.preset());
-        names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
-    }
-    for (input, name) in names {
-        let kind = name.kind.record_kind().ok_or_else(|| {
-            KeepError::Invalid(format!("only {} can be exported", RecordKind::list_prefixes()))
-        })?;
-        let (mut matches, missing_members) = if request.kept {
-            select_kept(artifacts, request, (&input, &name), &mut selection).await?
-        } else {
-            artifacts.select(&input, Artifact::is_default).await?
-        };
-        if request.partial && !request.kept {
-            selection.warnings.extend(salvage::describe(&artifacts.ledger.read(), &mut matches));
-        }
-        if request.kept && matches.is_empty() {
-            continue;
-        }
-        // A partial backup goes on, because other kinds may have something.
-        let has_nothing =
-            !(exports_all && request.partial || matches.iter().any(can_export_partially));
-        let may_be_incomplete =
-            has_nothing || !request.partial && !matches.iter().all(is_kept_and_complete);
-        if let Some(member) = missing_members.first().filter(|_| may_be_incomplete) {
-            return Err(member_unreachable_error(member, has_nothing));
-        }
-        if matches.is_empty() {
-            return Err(KeepError::NotFound(no_match_text(&name)));
-        }
-        selection.missing_members.extend(missing_members.iter().map(|member| member.id));
-        let first_incomplete = matches.iter().find(|artifact| !artifact.has_all_parts());
-        match first_incomplete.map(|artifact| incomplete_error(artifacts, artifact, kind)) {
-            Some(_) if artifacts.ledger.is_lost() && !request.partial => {
-                return Err(KeepError::Conflict(LOST_LEDGER_ADVICE.to_owned()));
-            }
-            Some(error) if !request.partial => return Err(error),
-            error => first_error = first_error.or(error),
-        }
-        for artifact in matches {
-            if can_export_partially(&artifact) {
-                for attachment in
-                    artifact.attachments.iter().filter(|attachment| !attachment.is_complete)
-                {
-                    let version =
-                        Some(attachment.tag.as_ref().unwrap_or(&attachment.digest).clone());
-                    selection
-                        .omitted_names
-                        .push(ArtifactName { version, ..artifact.name.clone() }.to_string());
-                }
-                selection.artifacts.push(artifact);
-            } else {
-                selection.omitted_names.push(artifact.versioned_name().to_string());
-            }
-        }
-        check_size(request, &selection.artifacts)?;
-    }
-    select_locked(artifacts, request, &mut selection).await?;
-    if selection.artifacts.is_empty() {
-        return Err(first_error.unwrap_or_else(|| {
-            KeepError::NotFound(format!("there is no kept artifact to export; {KEEP_ADVICE}"))
-        }));
-    }
-    Ok(selection)
-}
-
 /// Refuses a backup from a ledger that may lack keeps, because it would replace a complete one. A partial export gets a warning.
-fn check_ledger(
-    artifacts: &Artifacts,
-    request: &ExportRequest,
-) -> Result<Option<String>, KeepError> {
-    let (warning, refusal) = if artifacts.ledger.is_lost() {
+fn check_ledger(ledger: &SiteLedger, request: &ExportRequest) -> Result<Option<String>, KeepError> {
+    let (warning, refusal) = if ledger.is_lost() {
         (salvage::LOST_RECORDS_WARNING.to_owned(), LOST_LEDGER_ADVICE.to_owned())
-    } else if let Some(finding) = artifacts.ledger.unexpected() {
+    } else if let Some(finding) = ledger.unexpected() {
         (finding.to_string(), format!("{finding}, and export --kept needs --partial"))
     } else {
         return Ok(None);
@@ -332,36 +428,6 @@ fn check_ledger(
         return Err(KeepError::Conflict(refusal));
     }
     Ok(request.partial.then_some(warning))
-}
-
-/// Selects the kept versions that match `name`, which was parsed from the user's `input`. Fails if nothing matches, unless the name selects
-/// a whole mirror kind such as `npm:`.
-async fn select_kept(
-    artifacts: &Artifacts,
-    request: &ExportRequest,
-    (input, name): (&str, &ArtifactName),
-    export_selection: &mut ExportSelection,
-) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-    let (selection, missing_members) =
-        kept::select(artifacts, input, name, request.partial).await?;
-    if let Some(absent_name) = selection.absent_names.first().filter(|_| !request.partial) {
-        return Err(KeepError::Conflict(format!(
-            "{absent_name} is kept, but no mirror has its files; restore its route, warm or import it, or export the others with --partial"
-        )));
-    }
-    if selection.artifacts.is_empty()
-        && selection.absent_names.is_empty()
-        && !request.names.is_empty()
-    {
-        let message = format!("nothing that is kept matches {name}");
-        if !input.ends_with(':') {
-            return Err(KeepError::NotFound(format!("{message}; {KEEP_ADVICE}")));
-        }
-        export_selection.warnings.push(message);
-    }
-    export_selection.omitted_names.extend(selection.absent_names);
-    export_selection.warnings.extend(selection.warnings);
-    Ok((selection.artifacts, missing_members))
 }
 
 /// Refuses too many files before any is read. A partial export instead takes the artifacts that fit.
@@ -377,63 +443,6 @@ fn check_size(request: &ExportRequest, artifacts: &[Artifact]) -> Result<(), Kee
         }
         _ => Ok(()),
     }
-}
-
-/// Selects the packages of the request's lock files. Scans the cache keys only once per package kind, because a lock file may list
-/// thousands of packages.
-async fn select_locked(
-    artifacts: &Artifacts,
-    request: &ExportRequest,
-    selection: &mut ExportSelection,
-) -> Result<(), KeepError> {
-    let mut stored_artifacts = Vec::new();
-    let mut missing_members = Vec::new();
-    for kind in RecordKind::ALL {
-        if !kind.family().is_package() {
-            continue;
-        }
-        if request.locked.iter().any(|package| package.name.kind == kind.preset()) {
-            let kind_prefix = artifacts.parse_required_name(&format!("{}:", kind.name()), true)?;
-            let (mut matches, missing) = artifacts.find(&kind_prefix).await?;
-            if request.kept {
-                matches = kept::select_from_stored(
-                    &artifacts.keeps.ledger.read(),
-                    &kind_prefix,
-                    &matches,
-                )
-                .artifacts;
-            }
-            missing_members.extend(missing);
-            stored_artifacts.extend(matches);
-        }
-    }
-    let (matches, missing_packages) =
-        locked::select(&request.locked, &stored_artifacts, &mut selection.warnings);
-    let may_be_incomplete =
-        !missing_packages.is_empty() || !matches.iter().all(is_kept_and_complete);
-    if let Some(member) = missing_members.first().filter(|_| may_be_incomplete && !request.partial)
-    {
-        return Err(member_unreachable_error(member, false));
-    }
-    selection.missing_members.extend(missing_members.iter().map(|member| member.id));
-    // If a version was also selected by name, all its files are already included. Only add its lock files.
-    let key = |artifact: &Artifact| {
-        (artifact.route.name().to_string(), artifact.versioned_name().to_string())
-    };
-    let index_by_key: BTreeMap<_, usize> = selection.artifacts.iter().map(key).zip(0..).collect();
-    for artifact in matches {
-        match index_by_key.get(&key(&artifact)) {
-            Some(index) => selection.artifacts[*index].locks.extend(artifact.locks),
-            None => selection.artifacts.push(artifact),
-        }
-    }
-    if !missing_packages.is_empty() && (!request.partial || selection.artifacts.is_empty()) {
-        return Err(locked::missing_packages_error(&missing_packages, request.kept));
-    }
-    selection
-        .omitted_names
-        .extend(missing_packages.iter().map(|(package, _)| package.name.to_string()));
-    Ok(())
 }
 
 /// Whether the artifact is kept and complete, which makes it safe to export while a member is unreachable. An artifact that is not kept can
@@ -461,7 +470,7 @@ fn can_export_partially(artifact: &Artifact) -> bool {
     artifact.has_all_parts() || has_file && (artifact.is_listed || is_package)
 }
 
-fn incomplete_error(artifacts: &Artifacts, artifact: &Artifact, kind: RecordKind) -> KeepError {
+fn incomplete_error(status: &KeepStatus, artifact: &Artifact, kind: RecordKind) -> KeepError {
     let missing_file =
         artifact.files.iter().find_map(|file| Some((&file.name, file.incomplete_reason()?)));
     let missing_part = match (missing_file.filter(|_| artifact.is_listed), kind.family()) {
@@ -480,7 +489,7 @@ fn incomplete_error(artifacts: &Artifacts, artifact: &Artifact, kind: RecordKind
         if artifact.route.settings.offline || artifact.is_own() { "import" } else { "warm" };
     let hint = if artifact.files.iter().any(|file| file.is_kept) {
         ""
-    } else if artifacts.keeps.versions().until_ms(artifact).is_some() {
+    } else if status.versions().until_ms(artifact).is_some() {
         ". It is kept only by its path, so --kept leaves it out"
     } else {
         ". It is not kept, so --kept leaves it out"

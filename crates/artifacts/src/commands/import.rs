@@ -15,18 +15,22 @@ use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
-use super::keep::TagSource;
+use super::commit::{KeepCommitter, TagSource};
+use super::evicted::EvictedVersions;
 use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
 use crate::bundle::{
-    BlobSource, BundleRepair, ImportReport, ListedBundle, OpenBundle, RecordWithMirror,
-    repository_of,
+    BlobSource, BundleRepair, ImportAccess, ImportReport, ListedBundle, OpenBundle,
+    RecordWithMirror, repository_of,
 };
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
-use crate::keep::{CommandLease, IncompleteBodyPolicy, ResolvedPaths, WantedPaths, resolve};
-use crate::ledger::Requester;
-use crate::service::Artifacts;
+use crate::keep::{
+    CommandLease, IncompleteBodyPolicy, Keeps, Leases, Leftovers, ResolvedPaths, WantedPaths,
+    resolve,
+};
+use crate::ledger::{Requester, SiteLedger};
+use crate::proxy_slot::ProxySlot;
 use crate::warm::KeepDuration;
 
 const ONLY_WHOLE_BUNDLES: &str =
@@ -76,7 +80,41 @@ enum KeptPart {
     NoRoom,
 }
 
-impl Artifacts {
+/// Runs `import`, and stores what clients publish.
+#[derive(Debug)]
+pub struct Importer {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    leases: Arc<Leases>,
+    leftovers: Arc<Leftovers>,
+    committer: Arc<KeepCommitter>,
+    evicted: Arc<EvictedVersions>,
+    access: ImportAccess,
+}
+
+impl Importer {
+    pub(crate) fn new(
+        keeps: &Keeps,
+        committer: &Arc<KeepCommitter>,
+        evicted: &Arc<EvictedVersions>,
+    ) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            leases: keeps.leases.clone(),
+            leftovers: keeps.leftovers.clone(),
+            committer: committer.clone(),
+            evicted: evicted.clone(),
+            access: ImportAccess {
+                ledger: keeps.ledger.clone(),
+                proxy: keeps.proxy.clone(),
+                members: keeps.members.clone(),
+                files: keeps.files.clone(),
+                checker: keeps.checker.clone(),
+            },
+        }
+    }
+
     /// Imports a bundle. Returns a report of the stored content, and the keeps that were created to protect it from eviction.
     ///
     /// # Errors
@@ -112,13 +150,13 @@ impl Artifacts {
             {
                 return Err(KeepError::Forbidden(ONLY_WHOLE_BUNDLES.to_owned()));
             }
-            self.keeps.detect_unreachable().await;
+            self.access.members.detect_unreachable().await;
             if request.purpose == ImportPurpose::Repair {
                 let report = Box::pin(self.repair_from(proxy, request, stream, source)).await?;
                 return Ok((report, KeepList::default()));
             }
             if request.mode == ImportMode::Artifacts {
-                self.keeps.ledger.require_current().await?;
+                self.ledger.require_current().await?;
             }
             let mut bundle = Box::pin(self.open_bundle(proxy, request, stream, source)).await?;
             let keeps_only_own =
@@ -143,7 +181,7 @@ impl Artifacts {
                 Box::pin(bundle.finish(&unfinished_keys)).await?;
                 return Ok((bundle.settle(false), KeepList::default()));
             }
-            Box::pin(own::discard_namesakes(&self.keeps.ledger, &bundle.artifacts)).await?;
+            Box::pin(own::discard_namesakes(&self.ledger, &bundle.artifacts)).await?;
             let (mut lease, mut keep_error) =
                 self.lease_bundle(&wanted_paths(&bundle), request).await?;
             let must_be_kept = bundle.artifacts.iter().any(own::is_kept_by_default);
@@ -184,15 +222,15 @@ impl Artifacts {
         if mode == ImportMode::Artifacts {
             own::admit(&mut listed.artifacts, rights)?;
         }
-        let opening = listed.open(proxy, &self.keeps, operator, skips_missing, is_trusted);
+        let opening = listed.open(proxy, &self.access, operator, skips_missing, is_trusted);
         let mut bundle = Box::pin(opening).await?;
         let needs_new_release =
             |(_, record): &RecordWithMirror| record.is_own && record.kind.family() != Family::Hub;
         if mode == ImportMode::Artifacts && bundle.artifacts.iter().any(needs_new_release) {
-            self.keeps.ledger.require_own_packages().await?;
+            self.ledger.require_own_packages().await?;
         }
         if mode == ImportMode::Artifacts {
-            let ledger = self.keeps.ledger.read();
+            let ledger = self.ledger.read();
             own::reconcile(&ledger, &mut bundle.artifacts)?;
             let new_keys = own::unpublished_keys(&ledger, &bundle.artifacts);
             if let Some(key) = new_keys.iter().find(|key| bundle.replaced_keys().contains(*key)) {
@@ -213,7 +251,7 @@ impl Artifacts {
     ) -> Result<ImportReport, KeepError> {
         if request.keep.is_some() {
             let files = self.files_to_lease(&wanted_paths(&bundle)).await;
-            let room = self.keeps.check_capacity(LeasePhase::Storing, &files).await;
+            let room = self.leases.check_capacity(LeasePhase::Storing, &files).await;
             room.map_err(|error| error.prefixed_with("the bundle could not be kept"))?;
         }
         Box::pin(bundle.check()).await?;
@@ -222,14 +260,14 @@ impl Artifacts {
             let mut additions = LedgerAdditions::default();
             for (site, record) in bundle.artifacts {
                 additions.add_record(
-                    &self.keeps.ledger.read(),
+                    &self.ledger.read(),
                     site.route(),
                     record,
                     RecordReason::Imported,
                 );
                 tokio::task::consume_budget().await;
             }
-            report.tags = self.keeps.ledger.read().tag_changes(&additions.into_command());
+            report.tags = self.ledger.read().tag_changes(&additions.into_command());
         }
         Ok(report)
     }
@@ -242,9 +280,9 @@ impl Artifacts {
         stream: TransferStream<'_>,
         source: Option<&dyn BlobSource>,
     ) -> Result<ImportReport, KeepError> {
-        self.keeps.ledger.require_current().await?;
+        self.ledger.require_current().await?;
         let planning =
-            BundleRepair::plan(proxy, &self.keeps, request.operator, request.mode, stream, source);
+            BundleRepair::plan(proxy, &self.access, request.operator, request.mode, stream, source);
         let mut repair = Box::pin(planning).await?;
         let files = std::mem::take(&mut repair.files);
         if request.is_dry_run || files.is_empty() {
@@ -255,13 +293,13 @@ impl Artifacts {
             return Ok(repair.report);
         }
         let lease =
-            self.keeps.begin_lease(request.requester, LeasePhase::Storing, files.clone()).await?;
+            self.leases.begin(request.requester, LeasePhase::Storing, files.clone()).await?;
         let keys: BTreeSet<_> = files.iter().map(|file| &file.key).collect();
         let files: Vec<_> = files.iter().collect();
         let store_files = Box::pin(async {
-            self.keeps.ledger.read().check_preconditions(&repair.preconditions)?;
+            self.ledger.read().check_preconditions(&repair.preconditions)?;
             repair.run(&lease.unfinished_keys).await?;
-            self.keeps.lease_and_replicate(&lease, &files, &keys).await
+            self.leases.lease_and_replicate(&lease, &files, &keys).await
         });
         let outcome = lease.renew_during(store_files).await;
         lease.end().await;
@@ -269,7 +307,7 @@ impl Artifacts {
     }
 
     async fn files_to_lease(&self, wanted_paths: &[WantedPaths]) -> Vec<File> {
-        let resolved_paths = resolve(None, &self.keeps.routes(), wanted_paths).await;
+        let resolved_paths = resolve(None, &self.proxy.routes(), wanted_paths).await;
         resolved_paths.into_iter().flat_map(|paths| paths.files.into_values()).collect()
     }
 
@@ -284,22 +322,17 @@ impl Artifacts {
         let files = self.files_to_lease(wanted_paths).await;
         let mut keep_error = None;
         if request.keep.is_some() {
-            match self
-                .keeps
-                .begin_lease(request.requester, LeasePhase::Storing, files.clone())
-                .await
-            {
+            match self.leases.begin(request.requester, LeasePhase::Storing, files.clone()).await {
                 Err(error @ KeepError::NoSpace(_)) => keep_error = Some(error),
                 lease_result => return Ok((lease_result?, None)),
             }
         }
         let mut lease_result =
-            self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files.clone()).await;
-        if matches!(lease_result, Err(KeepError::NoSpace(_)))
-            && self.forget_evicted_versions().await.is_ok()
+            self.leases.begin(request.requester, LeasePhase::Unprotected, files.clone()).await;
+        if matches!(lease_result, Err(KeepError::NoSpace(_))) && self.evicted.forget().await.is_ok()
         {
             lease_result =
-                self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files).await;
+                self.leases.begin(request.requester, LeasePhase::Unprotected, files).await;
         }
         Ok((lease_result?, keep_error))
     }
@@ -313,9 +346,9 @@ impl Artifacts {
     ) -> Result<(ImportReport, KeepList), KeepError> {
         let lacks_room = kept == KeptPart::NoRoom;
         let keep = request.keep.filter(|_| !lacks_room);
-        let new_keys = own::unpublished_keys(&self.keeps.ledger.read(), &bundle.artifacts);
-        own::await_turn(&self.keeps.ledger, lease.id, &new_keys).await?;
-        own::reconcile(&self.keeps.ledger.read(), &mut bundle.artifacts)?;
+        let new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
+        own::await_turn(&self.ledger, lease.id, &new_keys).await?;
+        own::reconcile(&self.ledger.read(), &mut bundle.artifacts)?;
         if keep.is_none() || kept == KeptPart::Own {
             bundle
                 .update
@@ -323,11 +356,11 @@ impl Artifacts {
                 .retain(|precondition| matches!(precondition, Precondition::Item(_)));
         }
         // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
-        self.keeps.ledger.read().check_preconditions(&bundle.update.preconditions)?;
+        self.ledger.read().check_preconditions(&bundle.update.preconditions)?;
         let owner = HoldOwner::Bundle(bundle.digest.as_str().into());
         let store_files = async {
             if keep.is_some() {
-                Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodyPolicy::Drop)).await?;
+                Box::pin(self.leftovers.clear(lease, IncompleteBodyPolicy::Drop)).await?;
             }
             Box::pin(bundle.receive(&lease.unfinished_keys)).await?;
             if !bundle.replaced_keys().is_empty() {
@@ -336,9 +369,12 @@ impl Artifacts {
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
             let report =
                 settle(&mut bundle, !lacks_room && request.purpose == ImportPurpose::Publish);
-            let resolved_paths =
-                resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))
-                    .await;
+            let resolved_paths = resolve(
+                keep.map(|_| &*self.access.files),
+                &self.proxy.routes(),
+                &wanted_paths(&bundle),
+            )
+            .await;
             if let Some(missing_file) =
                 keep.and_then(|_| resolved_paths.iter().find_map(ResolvedPaths::first_missing))
             {
@@ -355,7 +391,7 @@ impl Artifacts {
             let locks = std::mem::take(&mut record.locks);
             let hold = keep.map(|time| hold_of(&record, owner.clone(), time));
             let addition = additions.add_record(
-                &self.keeps.ledger.read(),
+                &self.ledger.read(),
                 site.route(),
                 record,
                 RecordReason::Imported,
@@ -363,15 +399,17 @@ impl Artifacts {
             addition.files = paths.files.into_values().collect();
             let lock_additions = hold
                 .as_ref()
-                .map(|hold| lock_holds(&self.keeps.ledger.read(), &addition.item, hold, locks));
+                .map(|hold| lock_holds(&self.ledger.read(), &addition.item, hold, locks));
             addition.hold = hold;
             additions.entries.extend(lock_additions.into_iter().flatten());
             keys_with_bodies.extend(paths.keys_with_bodies);
             tokio::task::consume_budget().await;
         }
         additions.preconditions = bundle.update.preconditions;
-        let keeps =
-            self.commit_with_lease(lease, additions, TagSource::Bundle, &keys_with_bodies).await?;
+        let keeps = self
+            .committer
+            .commit_with_lease(lease, additions, TagSource::Bundle, &keys_with_bodies)
+            .await?;
         Ok((ImportReport { tags: keeps.tags.clone(), ..report }, keeps))
     }
 
@@ -382,7 +420,7 @@ impl Artifacts {
         bundle: &mut OpenBundle<'_>,
     ) -> Result<(), KeepError> {
         let wanted_paths = wanted_paths(bundle);
-        let resolved_paths = resolve(None, &self.keeps.routes(), &wanted_paths).await;
+        let resolved_paths = resolve(None, &self.proxy.routes(), &wanted_paths).await;
         let mut additions = LedgerAdditions::default();
         additions.preconditions.clone_from(&bundle.update.preconditions);
         let mut kept_files = Vec::new();
@@ -394,16 +432,16 @@ impl Artifacts {
             additions.entries.push(Addition { files, ..Addition::to(item) });
         }
         // The new bytes inherit the holds of the old ones, so they need room even without `--keep`.
-        let room = self.keeps.check_capacity(LeasePhase::Storing, &kept_files).await;
+        let room = self.leases.check_capacity(LeasePhase::Storing, &kept_files).await;
         room.map_err(|error| error.prefixed_with("nothing is imported"))?;
-        self.keeps.ledger.require_current().await?;
+        self.ledger.require_current().await?;
         let commit = Action::Commit(Some(lease), additions.into_command());
-        Ok(self.keeps.ledger.read().check(&commit)?)
+        Ok(self.ledger.read().check(&commit)?)
     }
 
     /// Whether the bundle replaces kept files, or has an own version whose name hides versions of the service, with all their tags.
     fn displaces_content(&self, bundle: &OpenBundle<'_>) -> bool {
-        let ledger = self.keeps.ledger.read();
+        let ledger = self.ledger.read();
         let hides_model =
             bundle.artifacts.iter().filter(|(_, model)| model.is_own).any(|(site, model)| {
                 let name = repository_of(site, model);
@@ -415,7 +453,7 @@ impl Artifacts {
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
     /// otherwise.
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
-        let ledger = self.keeps.ledger.read();
+        let ledger = self.ledger.read();
         let is_own_model =
             |record: &ArtifactRecord| record.is_own && record.kind.family() == Family::Hub;
         let tagged_models = bundle

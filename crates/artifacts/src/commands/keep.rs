@@ -4,33 +4,55 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Action, Addition, Command, File, FileRole, HistoryNote, Item, ItemId, LeaseId, LeasePhase,
-    Ledger, LedgerError, NewHold, Precondition, TagChange, TagChanges, Text,
+    Addition, File, FileRole, Item, ItemId, LeaseId, LeasePhase, Ledger, NewHold, Precondition,
+    TagChange, Text,
 };
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::{ArtifactName, Family};
-use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::redacted;
 use straightway_proxy::transfer::BundleOperator;
 
-use super::records::LedgerAdditions;
+use super::commit::{KeepCommitter, TagSource};
+use super::records::{LedgerAdditions, RecordWriter};
 use crate::error::KeepError;
-use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
-use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve, versions_of};
-use crate::ledger::{Requester, run_detached};
-use crate::service::Artifacts;
+use crate::keep::messages::{KeepList, KeepRequest, WantedKeep};
+use crate::keep::{
+    Keeps, Leases, MemberCaches, ResolvedPaths, StoredFiles, WantedPaths, owner_of, resolve,
+    versions_of,
+};
+use crate::ledger::{Requester, SiteLedger, run_detached};
+use crate::proxy_slot::ProxySlot;
 
-/// Where a command has got the tags that it adds.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum TagSource {
-    /// The bundle assigns them, wherever they lead now.
-    Bundle,
-    /// The command has read them, so they yield to a command that moves them meanwhile.
-    Mirror,
+/// Keeps files that are already stored.
+#[derive(Debug)]
+pub struct KeepMaker {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    members: Arc<MemberCaches>,
+    files: Arc<StoredFiles>,
+    leases: Arc<Leases>,
+    records: Arc<RecordWriter>,
+    committer: Arc<KeepCommitter>,
 }
 
-impl Artifacts {
+impl KeepMaker {
+    pub(crate) fn new(
+        keeps: &Keeps,
+        records: &Arc<RecordWriter>,
+        committer: &Arc<KeepCommitter>,
+    ) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            members: keeps.members.clone(),
+            files: keeps.files.clone(),
+            leases: keeps.leases.clone(),
+            records: records.clone(),
+            committer: committer.clone(),
+        }
+    }
+
     /// Atomically creates all keeps (protections from eviction) in `request`, and records the file lists of the stored versions. On
     /// success, the keeps are durable, and each stored file has a majority of its replicas. `token` is the operator's token, which other
     /// members require for private paths.
@@ -50,16 +72,16 @@ impl Artifacts {
         Box::pin(async move {
             request.check()?;
             if request.keeps.is_empty() {
-                self.keeps.wait_for_writes().await;
+                self.members.wait_for_writes().await;
                 return Ok(KeepList::default());
             }
-            let artifacts = self.clone();
+            let maker = self.clone();
             let requester = requester.clone();
             run_detached(async move {
-                let lease = request.lease.map(|id| {
-                    artifacts.keeps.resume_lease(&requester, LeaseId(id)).hand_to_client()
-                });
-                let work = Box::pin(artifacts.make_keeps(request, token, &requester));
+                let lease = request
+                    .lease
+                    .map(|id| maker.leases.resume(&requester, LeaseId(id)).hand_to_client());
+                let work = Box::pin(maker.make_keeps(request, token, &requester));
                 // The client has stopped renewing, and looking up many files takes minutes.
                 match &lease {
                     Some(lease) => lease.renew_during(work).await,
@@ -78,7 +100,7 @@ impl Artifacts {
     ) -> Result<KeepList, KeepError> {
         let KeepRequest { host, mut keeps, lease } = request;
         self.ledger.require_current().await?;
-        self.keeps.wait_for_writes().await;
+        self.members.wait_for_writes().await;
         let holds: Vec<_> = keeps.iter().map(hold_of).collect();
         let paths_of = |(keep, hold): (&mut WantedKeep, &NewHold)| WantedPaths {
             name: hold.name.to_string(),
@@ -88,7 +110,7 @@ impl Artifacts {
         };
         let wanted_paths: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
         let mut resolved_paths =
-            resolve(Some(&self.keeps), &self.keeps.routes(), &wanted_paths).await;
+            resolve(Some(&self.files), &self.proxy.routes(), &wanted_paths).await;
         for (hold, paths) in holds.iter().zip(&mut resolved_paths).filter(|_| lease.is_some()) {
             drop_unstored_tag_paths(&self.ledger.read(), &hold.name, paths);
         }
@@ -103,10 +125,10 @@ impl Artifacts {
         let mut warnings = Vec::from_iter(index_warning(&holds, &resolved_paths));
         let has_fetched = lease.is_some();
         let mut lease = match lease {
-            Some(id) => self.keeps.resume_lease(requester, LeaseId(id)),
+            Some(id) => self.leases.resume(requester, LeaseId(id)),
             // Begin with an empty lease. The files are added when their presence is checked, so that the check also catches a file that was
             // lost after the lookup above.
-            None => self.keeps.begin_lease(requester, LeasePhase::Storing, Vec::new()).await?,
+            None => self.leases.begin(requester, LeasePhase::Storing, Vec::new()).await?,
         };
         let operator = BundleOperator { host, route: None, token };
         let outcome = async {
@@ -123,7 +145,8 @@ impl Artifacts {
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
                 )));
             }
-            self.commit_with_lease(&mut lease, additions, TagSource::Mirror, &keys_with_bodies)
+            self.committer
+                .commit_with_lease(&mut lease, additions, TagSource::Mirror, &keys_with_bodies)
                 .await
         };
         let outcome = outcome.await;
@@ -156,7 +179,7 @@ impl Artifacts {
         }
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
         let stems = resolved_paths.iter().flat_map(|paths| paths.files.keys()).collect();
-        let records = self.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
+        let records = self.records.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
             Vec::new()
         });
@@ -184,92 +207,6 @@ impl Artifacts {
             additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
         }
         (additions, keys_with_bodies)
-    }
-
-    /// Finishes a command that adds files: ensures that the files are stored and replicated, and commits `additions` to the ledger.
-    /// `keys_with_bodies` has the keys of the files whose bodies must be in the cache. Returns the created keeps.
-    pub(super) async fn commit_with_lease(
-        &self,
-        lease: &mut CommandLease,
-        additions: LedgerAdditions,
-        source: TagSource,
-        keys_with_bodies: &BTreeSet<Text>,
-    ) -> Result<KeepList, KeepError> {
-        let files: Vec<&File> =
-            additions.entries.iter().flat_map(|addition| &addition.files).collect();
-        let shortages = lease
-            .renew_during(self.keeps.lease_and_replicate(
-                lease,
-                &files,
-                &keys_with_bodies.iter().collect(),
-            ))
-            .await?;
-        let holds = || {
-            additions
-                .entries
-                .iter()
-                .filter_map(|addition| Some((addition.hold.as_ref()?, &addition.files)))
-        };
-        let new_keeps: Vec<_> = holds()
-            .map(|(hold, files)| (hold.name.clone(), shortages.worst(files.iter())))
-            .collect();
-        let mut time_ms = now_ms();
-        if holds().any(|(hold, _)| hold.length_ms.is_some()) {
-            let clocks_ms = self.ledger.member_clocks_ms().await;
-            time_ms = clocks_ms.get(clocks_ms.len() / 2).copied().unwrap_or(time_ms);
-        }
-        let mut command = additions.into_command();
-        self.ledger.read().spare_own_holds(&mut command, time_ms);
-        let tags = match source {
-            TagSource::Bundle => lease.commit(time_ms, command, HistoryNote::default()).await?,
-            TagSource::Mirror => match self.commit_keep(lease, time_ms, command.clone()).await {
-                // An earlier keep of the version may just have ended with its tags, which the next attempt sets.
-                Err(KeepError::Ledger(LedgerError::Gone(_))) => {
-                    self.commit_keep(lease, time_ms, command).await?
-                }
-                outcome => outcome?,
-            },
-        };
-        self.keeps.update_shortages().await;
-        let keeps = new_keeps.into_iter().filter_map(|(name, shortage)| {
-            Some(KeepSummary { shortage, ..self.keeps.find(&name)? })
-        });
-        Ok(KeepList { keeps: keeps.collect(), tags, warnings: Vec::new() })
-    }
-
-    async fn commit_keep(
-        &self,
-        lease: &mut CommandLease,
-        time_ms: u64,
-        mut command: Command,
-    ) -> Result<TagChanges, KeepError> {
-        let note = self.ledger.read().drop_stale_tags(&mut command, lease.id.0);
-        lease.commit(time_ms, command, note).await
-    }
-
-    /// Commits records that were built after the change with the number `since`. They must create no keeps, because no lease protects
-    /// their files.
-    pub(super) async fn commit_records(
-        &self,
-        mut additions: LedgerAdditions,
-        since: u64,
-        requester: &Requester,
-    ) -> Result<(), KeepError> {
-        if additions.entries.is_empty() {
-            return Ok(());
-        }
-        // No command reports this change, so it moves no tag to a version that an earlier one has kept.
-        for Addition { item, tags, .. } in &mut additions.entries {
-            let ledger = self.ledger.read();
-            let is_kept =
-                ledger.item(item).is_some_and(|item| item.is_held() && item.is_recorded());
-            if let Some(repository) = item.repository().filter(|_| is_kept) {
-                tags.retain(|tag| ledger.tag(repository, &tag.name).next().is_none());
-            }
-        }
-        let mut command = additions.into_command();
-        self.ledger.read().drop_stale_tags(&mut command, since);
-        self.ledger.commit(requester.stamp(now_ms()), Action::Commit(None, command)).await.map(drop)
     }
 }
 

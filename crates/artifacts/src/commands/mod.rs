@@ -1,15 +1,18 @@
 //! The operator's multi-step commands, on a node or cluster. Each command makes at most one ledger change, apart from the lease that
 //! protects its files while it runs. The binary only parses the arguments and checks permissions.
 //!
+//! Each command is a type, whose fields show what it can touch.
+//!
 //! | file | command |
 //! |---|---|
 //! | `import.rs`, `own.rs` | `import`, and its rules for own names |
-//! | `keep.rs` | `POST /api/keeps`, and the commit of each command that adds files |
+//! | `keep.rs` | `POST /api/keeps` |
+//! | `commit.rs` | the commit of each command that adds files |
 //! | `choices.rs` | the files that are kept for a branch or tag |
-//! | `records.rs` | the records of stored versions, and `POST /api/choices` |
-//! | `chores.rs` | the changes that a node makes by itself |
+//! | `records.rs` | the records of stored versions |
+//! | `chores.rs`, `evicted.rs` | the changes that a node makes by itself |
 //! | `withdrawals.rs` | the notes that a service has withdrawn files |
-//! | `purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
+//! | `purge.rs`, `cache_purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
 //! | `remove.rs` | `rm` |
 //! | `tag.rs` | `tag` |
 //! | `prune/` | `prune` |
@@ -17,17 +20,18 @@
 //! | `verify.rs`, `verify_report.rs` | `verify` |
 //! | `confirm.rs` | `confirm` |
 //! | `card.rs` | the licence and the task of a model, for the dashboard |
-//! | `names.rs` | the names that commands take |
+mod cache_purge;
 mod card;
 mod choices;
 mod chores;
+mod commit;
 mod confirm;
+mod evicted;
 mod export;
 mod import;
 mod keep;
 mod kept_names;
 mod locked;
-mod names;
 mod own;
 mod prune;
 mod purge;
@@ -38,15 +42,23 @@ mod verify;
 mod verify_report;
 mod withdrawals;
 
+pub(crate) use cache_purge::CachePurger;
 pub use card::ModelCard;
-pub use confirm::Confirmation;
-pub use export::{ExportRequest, PreparedExport};
-pub use import::{ImportPurpose, ImportRequest};
+pub use choices::Choices;
+pub(crate) use chores::Chores;
+pub(crate) use commit::KeepCommitter;
+pub use confirm::{Confirmation, Confirmer};
+pub(crate) use evicted::EvictedVersions;
+pub use export::{ExportRequest, Exporter, PreparedExport};
+pub use import::{ImportPurpose, ImportRequest, Importer};
+pub use keep::KeepMaker;
 pub use kept_names::KeptNames;
-pub use names::no_match_text;
-pub use own::ImportRights;
-pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow};
-pub use remove::ArtifactRemoval;
-pub use tag::{TagReport, TagRequest};
-pub use verify::{Verification, VerifyProgress};
+pub use own::{ImportRights, OwnNames};
+pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow, Pruner};
+pub use purge::Purger;
+pub(crate) use records::RecordWriter;
+pub use remove::{ArtifactRemoval, Remover};
+pub use tag::{TagReport, TagRequest, Tagger};
+pub use verify::{Verification, Verifier, VerifyProgress};
 pub use verify_report::{CheckState, LedgerFinding, VerifiedArtifact, VerifiedFile, VerifyReport};
+pub(crate) use withdrawals::WithdrawalRecorder;

@@ -15,8 +15,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::bundle::{RecordWithMirror, image_name, repository_of};
 use crate::error::KeepError;
+use crate::keep::Keeps;
 use crate::ledger::{Requester, SiteLedger, has_own_names_of};
-use crate::service::Artifacts;
+use crate::proxy_slot::ProxySlot;
 
 /// How long an import waits for an earlier one that publishes a file of the same name.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +39,18 @@ impl std::fmt::Debug for ImportRights<'_> {
     }
 }
 
-impl Artifacts {
+/// Tells whether own names exist. It changes nothing.
+#[derive(Debug)]
+pub struct OwnNames {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+}
+
+impl OwnNames {
+    pub(crate) fn new(keeps: &Keeps) -> Self {
+        Self { ledger: keeps.ledger.clone(), proxy: keeps.proxy.clone() }
+    }
+
     /// Whether the ledger has any own version. Does not wait.
     pub fn has_own_versions(&self) -> bool {
         self.ledger.read().has_own_names()
@@ -49,7 +61,7 @@ impl Artifacts {
         if self.ledger.may_lack_own_names() {
             return true;
         }
-        let routes = self.keeps.routes();
+        let routes = self.proxy.routes();
         let ledger = self.ledger.read();
         let names = ledger.own_names();
         ledger.mirrors().any(|mirror| {

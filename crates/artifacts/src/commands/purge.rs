@@ -1,27 +1,44 @@
 //! Purges on a node or on all members of its cluster.
 use std::sync::Arc;
 
-use futures_util::future::{self, BoxFuture};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::future::BoxFuture;
 use straightway_cache::{Purge, Purged};
 use straightway_ledger::{self as ledger, Action, Change, ChangeStamp, Command, HistoryNote};
+use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::{ResponseStore, may_cover_responses};
 
+use super::cache_purge::CachePurger;
 use super::kept_names::KeptNames;
 use crate::error::KeepError;
+use crate::keep::{Keeps, MemberCaches};
 use crate::ledger::{
-    MAX_CONCURRENT_PARTS, Requester, is_own_file, ledger_purge, may_concern_mirror, purge_note,
-    without_own_files,
+    Requester, SiteLedger, is_own_file, ledger_purge, may_concern_mirror, purge_note,
 };
-use crate::service::Artifacts;
+use crate::proxy_slot::ProxySlot;
 
-const NOTHING_PURGED: Purged = Purged { objects: 0, complete: true };
 const OLDER_MEMBER_ERROR: KeepError = KeepError::Busy(
     "nothing is purged, because a member of an earlier release would take own versions with it; upgrade that member, or purge less",
 );
 
-impl Artifacts {
+/// Purges the caches and the ledger together.
+#[derive(Debug)]
+pub struct Purger {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    members: Arc<MemberCaches>,
+    caches: Arc<CachePurger>,
+}
+
+impl Purger {
+    pub(crate) fn new(keeps: &Keeps, caches: &Arc<CachePurger>) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            members: keeps.members.clone(),
+            caches: caches.clone(),
+        }
+    }
+
     /// Purges objects and responses, including the related keys under which a mirror stores the same URL, and removes their files from the
     /// ledger. On return, no reader can find them, even after a crash. Own versions stay whole. In a cluster, the returned count excludes
     /// origin responses.
@@ -70,7 +87,7 @@ impl Artifacts {
     /// list.
     async fn tagged_keys(&self, purge: &Purge) -> Vec<String> {
         match purge {
-            Purge::Tag(tag) if self.ledger.protects_any() => self.keeps.tagged_keys(tag).await,
+            Purge::Tag(tag) if self.ledger.protects_any() => self.members.tagged_keys(tag).await,
             _ => Vec::new(),
         }
     }
@@ -96,22 +113,17 @@ impl Artifacts {
         let ledger = &self.ledger;
         let ledger_purges: Vec<_> = cache_purges.iter().filter_map(ledger_purge).collect();
         if ledger_purges.is_empty() {
-            return self.purge_each(&cache_purges).await;
+            return self.caches.purge_each(&cache_purges).await;
         }
-        let is_for_history = may_concern_mirror(purge, &self.keeps.routes())
+        let is_for_history = may_concern_mirror(purge, &self.proxy.routes())
             || self.touches_ledger(&ledger_purges, &tagged_keys);
         let note = if is_for_history { purge_note(purge) } else { HistoryNote::default() };
         let stamp = requester.stamp(now_ms()).with_note(note);
-        if self.keeps.cluster().is_none() {
-            let artifacts = self.clone();
+        if self.ledger.cluster().is_none() {
+            let purger = self.clone();
             let purge_task = ledger.runtime.spawn(async move {
-                Box::pin(artifacts.purge_standalone(
-                    cache_purges,
-                    ledger_purges,
-                    tagged_keys,
-                    stamp,
-                ))
-                .await
+                Box::pin(purger.purge_standalone(cache_purges, ledger_purges, tagged_keys, stamp))
+                    .await
             });
             return purge_task.await.map_err(|_| KeepError::STOPPING)?;
         }
@@ -120,18 +132,18 @@ impl Artifacts {
         let is_ledger_unused = || {
             ledger.read().last_change_number() == 0
                 && !ledger.protects_any()
-                && !self.keeps.routes().has_mirror()
+                && !self.proxy.routes().has_mirror()
         };
         let has_switched = ledger.has_migrated().await;
         if is_ledger_unused() {
-            return self.purge_each(&cache_purges).await;
+            return self.caches.purge_each(&cache_purges).await;
         }
         if !has_switched? {
             let keys = tagged_keys.iter().cloned().map(Purge::Key);
             let legacy_result = ledger
                 .purge_legacy_keeps(&cache_purges.iter().cloned().chain(keys).collect::<Vec<_>>())
                 .await;
-            let purged = self.purge_each(&cache_purges).await?;
+            let purged = self.caches.purge_each(&cache_purges).await?;
             if !ledger.has_migrated().await? {
                 return legacy_result.map(|()| purged);
             }
@@ -158,7 +170,7 @@ impl Artifacts {
     /// # Errors
     /// [`KeepError::Conflict`] if the key belongs to an own version, or to a running command that may be publishing one.
     pub async fn permit_write(&self, key: &str) -> Result<Option<impl Drop + Send>, KeepError> {
-        if self.keeps.cluster().is_some() || !ResponseStore::is_response_key(key) {
+        if self.ledger.cluster().is_some() || !ResponseStore::is_response_key(key) {
             return Ok(None);
         }
         let freeze_guard = self.ledger.copy.freeze().await;
@@ -191,7 +203,7 @@ impl Artifacts {
         let ledger_copy = &self.ledger.copy;
         let freeze_guard = ledger_copy.freeze().await;
         if !self.touches_ledger(&ledger_purges, &tagged_keys) {
-            let purged = self.purge_each(&cache_purges).await?;
+            let purged = self.caches.purge_each(&cache_purges).await?;
             drop(freeze_guard);
             let is_for_history = stamp.note.as_ref().is_some_and(|note| note.target.is_some());
             if is_for_history && (purged.objects > 0 || !purged.complete) {
@@ -209,7 +221,7 @@ impl Artifacts {
         // Purge the cache even if this ledger write fails, so that the responses are no longer served.
         let write_result =
             write_guard.write(Change { stamp, action: Action::Commit(None, command) }).await;
-        let purged = self.purge_each(&cache_purges).await;
+        let purged = self.caches.purge_each(&cache_purges).await;
         match &write_result {
             Ok(_) if purged.is_ok() => write_guard.mark_finished().await,
             Ok(effects) => write_guard.finish_discards(&effects.discards).await,
@@ -218,88 +230,21 @@ impl Artifacts {
         purged.and_then(|purged| write_result.map(|_| purged))
     }
 
-    /// Carries out purges in the caches, and leaves the ledger as it is.
-    pub(super) async fn purge_each(&self, purges: &[Purge]) -> Result<Purged, KeepError> {
-        let mut total = NOTHING_PURGED;
-        for purge in purges {
-            total = sum(total, self.purge_one(purge).await?);
-        }
-        Ok(total)
-    }
-
     /// Marks the cached origin responses that match `purge` as stale, without removing them. Their protection from eviction, if any, is
     /// unaffected.
     #[inline(never)]
     pub fn purge_softly(&self, purge: Purge) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {
             for purge in self.expand_purge(purge) {
-                self.mark_stale(&purge).await?;
+                self.caches.mark_stale(&purge).await?;
             }
             Ok(())
         })
     }
 
-    async fn purge_one(&self, purge: &Purge) -> Result<Purged, KeepError> {
-        self.ledger.require_majority()?;
-        // The proxy would take the slices and variants of this key.
-        if matches!(purge, Purge::Key(key) if is_own_file(&self.ledger.read(), key)) {
-            return Ok(NOTHING_PURGED);
-        }
-        let proxy = self.keeps.proxy();
-        let has_variants = match proxy {
-            Some(proxy) => proxy.before_purge(purge).await,
-            None => false,
-        };
-        let purged = match self.keeps.cluster() {
-            Some(cluster) => {
-                let objects = cluster.purge(purge).await;
-                objects.map(|objects| Purged { objects, complete: true }).map_err(KeepError::from)
-            }
-            None => self.purge_cache(purge).await,
-        };
-        // Notify the proxy even after an error, because the cache hides the objects even if the purge fails.
-        let variant_count = match proxy {
-            Some(proxy) => proxy.after_purge(purge, has_variants && purged.is_ok()).await,
-            None => 0,
-        };
-        let mut purged = purged?;
-        // A key has either one response or several variants, so take the larger count instead of the sum. A cluster's responses are counted
-        // elsewhere.
-        if self.keeps.cluster().is_none() {
-            purged.objects = purged.objects.max(variant_count);
-        }
-        Ok(purged)
-    }
-
-    /// Carries out a purge in the cache of a single node.
-    async fn purge_cache(&self, purge: &Purge) -> Result<Purged, KeepError> {
-        let storage = self.keeps.storage();
-        let parts = without_own_files(&storage.disks, &self.ledger.copy.ledger, purge).await;
-        let results = parts.map(|part| async { Ok(storage.purge(part?).await?) });
-        let add = |total, purged| future::ok(sum(total, purged));
-        results.buffer_unordered(MAX_CONCURRENT_PARTS).try_fold(NOTHING_PURGED, add).await
-    }
-
-    /// Marks the responses that match `purge` as stale, without expanding a key to a mirror's related keys.
-    pub(super) async fn mark_stale(&self, purge: &Purge) -> Result<(), KeepError> {
-        self.ledger.require_majority()?;
-        let result = match self.keeps.cluster() {
-            _ if !may_cover_responses(purge) => Ok(()),
-            Some(cluster) => cluster.purge_softly(purge).await.map_err(KeepError::from),
-            None => {
-                let responses = &self.keeps.responses;
-                responses.purge_softly(purge).await.map_err(KeepError::SoftPurgeNotPersisted)
-            }
-        };
-        if let Some(proxy) = self.keeps.proxy() {
-            proxy.after_soft_purge(purge);
-        }
-        result
-    }
-
     /// Expands `purge` into purges that also cover a mirror's related keys: equivalent spellings of the URL, and keys with a `#` suffix.
     fn expand_purge(&self, purge: Purge) -> Vec<Purge> {
-        let Some(routes) = self.keeps.proxy().map(|proxy| proxy.routes.load()) else {
+        let Some(routes) = self.proxy.get().map(|proxy| proxy.routes.load()) else {
             return vec![purge];
         };
         let spellings = |input: String| routes.normalized_keys(&input).into_iter().chain([input]);
@@ -331,8 +276,4 @@ fn purge_command(
     } else {
         Command::Purge { purges, tagged_keys }
     }
-}
-
-fn sum(one: Purged, other: Purged) -> Purged {
-    Purged { objects: one.objects + other.objects, complete: one.complete && other.complete }
 }

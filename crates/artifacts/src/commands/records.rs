@@ -2,14 +2,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Addition, Command, ItemId, Ledger, MirrorAddress, MirrorId, NewTag, Precondition, Record,
-    RepositoryId, Text, VersionVector,
+    Action, Addition, Command, ItemId, Ledger, MirrorAddress, MirrorId, NewTag, Precondition,
+    Record, RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{ArtifactName, Family, PRESETS};
 use straightway_proxy::Route;
+use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::BundleOperator;
 
@@ -17,9 +17,10 @@ use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingReason};
 use crate::keep::messages::WantedFile;
-use crate::keep::{WantedPaths, resolve};
-use crate::ledger::{Requester, address_of, mirror_of};
-use crate::service::Artifacts;
+use crate::keep::{Keeps, StoredFiles, WantedPaths};
+use crate::ledger::{Requester, SiteLedger, address_of, mirror_of};
+use crate::proxy_slot::ProxySlot;
+use crate::search::Finder;
 
 /// An artifact's record (file list and metadata), with the route of its mirror.
 pub(crate) type RecordWithRoute = (Arc<Route>, ArtifactRecord);
@@ -35,38 +36,23 @@ pub(crate) struct LedgerAdditions {
     as_of: Option<VersionVector>,
 }
 
-impl Artifacts {
-    /// Handles `POST /api/choices`. For each model in `names`, marks the files that are neither stored nor kept as deliberately omitted, so
-    /// that the model counts as complete.
-    ///
-    /// # Errors
-    /// A cache cannot be read, or the ledger cannot take a change now.
-    #[inline(never)]
-    pub fn mark_omitted_files<'a>(
-        &'a self,
-        operator: &'a BundleOperator,
-        names: Vec<ArtifactName>,
-        requester: &'a Requester,
-    ) -> BoxFuture<'a, Result<(), KeepError>> {
-        Box::pin(async move {
-            self.ledger.require_current().await?;
-            let since = self.ledger.read().last_change_number();
-            let records = self.build_records(operator, names, &BTreeSet::new()).await?;
-            let wanted_paths: Vec<_> = records
-                .iter()
-                .map(|(route, record)| {
-                    paths_of(route, &operator.host, record, |file| !file.is_omitted)
-                })
-                .collect();
-            let resolved_paths = resolve(None, &self.keeps.routes(), &wanted_paths).await;
-            let mut additions = LedgerAdditions::default();
-            for ((route, record), paths) in records.into_iter().zip(resolved_paths) {
-                additions
-                    .add_record(&self.ledger.read(), &route, record, RecordReason::Chosen)
-                    .files = paths.files.into_values().collect();
-            }
-            self.commit_records(additions, since, requester).await
-        })
+/// Builds records from stored versions, and commits those that create no keep.
+#[derive(Debug)]
+pub(crate) struct RecordWriter {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    files: Arc<StoredFiles>,
+    finder: Arc<Finder>,
+}
+
+impl RecordWriter {
+    pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            files: keeps.files.clone(),
+            finder: finder.clone(),
+        }
     }
 
     /// Builds the records (file lists and metadata) of the stored versions that match `names`.
@@ -80,7 +66,7 @@ impl Artifacts {
         names: Vec<ArtifactName>,
         selected_keys: &BTreeSet<&Text>,
     ) -> Result<Vec<RecordWithRoute>, KeepError> {
-        let Some(proxy) = self.keeps.proxy().filter(|_| !names.is_empty()) else {
+        let Some(proxy) = self.proxy.get().filter(|_| !names.is_empty()) else {
             return Ok(Vec::new());
         };
         let reader = ArtifactReader::new(proxy, operator);
@@ -105,7 +91,7 @@ impl Artifacts {
                     for mut record in new_records {
                         omit_pulled_files(&mut record, &artifact, is_selected);
                         if let Err(error) =
-                            reader.note_readers(&self.keeps, &artifact, &mut record).await
+                            reader.note_readers(&self.files, &artifact, &mut record).await
                         {
                             tracing::warn!(name = %record.name(), %error, "its readers are not noted, so a repair may leave files out; keep it again");
                         }
@@ -120,9 +106,34 @@ impl Artifacts {
         Ok(records)
     }
 
+    /// Commits records that were built after the change with the number `since`. They must create no keeps, because no lease protects
+    /// their files.
+    pub(super) async fn commit_records(
+        &self,
+        mut additions: LedgerAdditions,
+        since: u64,
+        requester: &Requester,
+    ) -> Result<(), KeepError> {
+        if additions.entries.is_empty() {
+            return Ok(());
+        }
+        // No command reports this change, so it moves no tag to a version that an earlier one has kept.
+        for Addition { item, tags, .. } in &mut additions.entries {
+            let ledger = self.ledger.read();
+            let is_kept =
+                ledger.item(item).is_some_and(|item| item.is_held() && item.is_recorded());
+            if let Some(repository) = item.repository().filter(|_| is_kept) {
+                tags.retain(|tag| ledger.tag(repository, &tag.name).next().is_none());
+            }
+        }
+        let mut command = additions.into_command();
+        self.ledger.read().drop_stale_tags(&mut command, since);
+        self.ledger.commit(requester.stamp(now_ms()), Action::Commit(None, command)).await.map(drop)
+    }
+
     /// Finds the stored versions that match `names` and whose file lists are known. Scans the cache keys once per mirror kind.
     async fn find_all(&self, names: Vec<ArtifactName>) -> Result<Vec<Artifact>, KeepError> {
-        let listing = self.with_inventory(move |inventory| {
+        let listing = self.finder.with_inventory(move |inventory| {
             let mut matches = Vec::new();
             for kind in PRESETS.into_iter().filter(|kind| kind.record_kind().is_some()) {
                 let key = |repository: &str| {

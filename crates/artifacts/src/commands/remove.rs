@@ -1,5 +1,6 @@
 //! Removes artifacts by name.
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -10,16 +11,18 @@ use straightway_ledger::{
     HistoryNote, HistoryTarget, Item, ItemId, Ledger, NamedDiscard, NewTag, Removal, TagEntry,
 };
 use straightway_mirrors::ArtifactName;
+use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 
+use super::cache_purge::CachePurger;
 use super::kept_names::KeptNames;
-use super::names::no_match_text;
 use super::records::LedgerAdditions;
 use crate::error::KeepError;
 use crate::inventory::{MissingMember, RemovalPlan};
-use crate::keep::{add_removed, versions_of};
-use crate::ledger::{Requester, cache_purges, ledger_purge};
-use crate::service::Artifacts;
+use crate::keep::{Keeps, add_removed, versions_of};
+use crate::ledger::{Requester, SiteLedger, cache_purges, ledger_purge};
+use crate::proxy_slot::ProxySlot;
+use crate::search::{Finder, no_match_text};
 
 /// Concurrency limit for purges. Concurrent purges share disk flushes.
 const MAX_CONCURRENT_PURGES: usize = 32;
@@ -50,7 +53,25 @@ pub struct ArtifactRemoval {
     pub kept: KeptNames,
 }
 
-impl Artifacts {
+/// Runs `rm`.
+#[derive(Debug)]
+pub struct Remover {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    finder: Arc<Finder>,
+    caches: Arc<CachePurger>,
+}
+
+impl Remover {
+    pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>, caches: &Arc<CachePurger>) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            finder: finder.clone(),
+            caches: caches.clone(),
+        }
+    }
+
     /// Atomically removes all artifacts that match `name`, even kept ones. Files shared with other artifacts remain. With `is_soft`, the
     /// responses are only marked as stale, and stay kept. The beginning of a name spares the names that have own versions.
     ///
@@ -71,9 +92,10 @@ impl Artifacts {
             let ledger = &self.ledger;
             let has_ledger = is_soft || ledger.has_migrated().await?;
             let as_of = ledger.read().position().clone();
-            let name = &self.expand_revision(name).await?;
+            let name = &self.finder.expand_revision(name).await?;
             let target_name = name.clone();
             let (mut plan, mut missing_members) = self
+                .finder
                 .with_inventory(move |inventory| inventory.plan_removal(&target_name, is_soft))
                 .await?;
             // Defer freeing the blobs while a member is unreachable, because that member may store other URLs that refer to them.
@@ -116,13 +138,18 @@ impl Artifacts {
             } else if has_ledger && !is_soft {
                 may_leave_parts = !has_items && !plan.resolves(name);
                 let members = missing_members.drain(..).map(|member| member.id).collect();
-                removal.discards.push(self.named_discard(name, &plan.references, members));
+                removal.discards.push(named_discard(
+                    &self.proxy.routes(),
+                    name,
+                    &plan.references,
+                    members,
+                ));
             }
             let mut purged_count = plan.objects;
             let mut is_leased = false;
             if is_soft {
                 let soft_purges: Vec<_> =
-                    plan.names.iter().map(|purge| self.mark_stale(purge)).collect();
+                    plan.names.iter().map(|purge| self.caches.mark_stale(purge)).collect();
                 stream::iter(soft_purges)
                     .buffer_unordered(MAX_CONCURRENT_PURGES)
                     .try_collect::<()>()
@@ -165,9 +192,10 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<KeptNames, KeepError>> {
         Box::pin(async move {
             self.ledger.has_migrated().await?;
-            let name = &self.expand_revision(name).await?;
+            let name = &self.finder.expand_revision(name).await?;
             let target_name = name.clone();
             let (mut plan, _) = self
+                .finder
                 .with_inventory(move |inventory| inventory.plan_removal(&target_name, false))
                 .await?;
             let ledger = self.ledger.read();
@@ -197,49 +225,6 @@ impl Artifacts {
         Ok(())
     }
 
-    /// Builds a ledger instruction that makes the unreachable `members` remove the artifact `name` when they rejoin. The instruction uses
-    /// the name instead of cache keys, because those members' keys cannot be listed now.
-    pub(super) fn named_discard(
-        &self,
-        name: &ArtifactName,
-        references: &BTreeSet<String>,
-        members: Vec<u64>,
-    ) -> Discard {
-        let routes = self.keeps.routes();
-        let roots = routes
-            .iter()
-            .filter_map(|route| Some((route.root()?, route.preset() == Some(name.kind))));
-        let with_references = |version| references.iter().cloned().chain([version]).collect();
-        Discard::Named(Box::new(NamedDiscard {
-            members,
-            kind: name.kind.about().name.to_owned(),
-            repository: name.repository.clone(),
-            is_beginning: name.is_beginning,
-            references: name.version.clone().map(with_references),
-            roots: roots.collect(),
-        }))
-    }
-
-    /// Removes each blob in `blobs` that no stored URL on any member refers to.
-    ///
-    /// # Errors
-    /// A member does not answer.
-    pub(super) async fn free_unreferenced_blobs(
-        &self,
-        blobs: &BTreeSet<String>,
-    ) -> Result<(), KeepError> {
-        let (referenced_blobs, missing_members) =
-            self.with_inventory(|inventory| inventory.referenced_blobs()).await?;
-        if let Some(member) = missing_members.into_iter().next() {
-            return Err(KeepError::MemberUnreachable(member.reason));
-        }
-        let unreferenced_blobs = blobs.iter().filter(|blob| !referenced_blobs.contains(*blob));
-        let discards = unreferenced_blobs.map(|blob| Discard::Stem(blob.as_str().into())).collect();
-        let command = Command::Remove(Removal { discards, ..Removal::default() });
-        let stamp = Requester::default().stamp(now_ms());
-        self.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
-    }
-
     /// Purges the responses in `discards`, except those that the local ledger copy still refers to. Used only while the cluster has no
     /// shared ledger yet.
     async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
@@ -252,13 +237,34 @@ impl Artifacts {
             .filter(|cache_purge| !is_used(cache_purge))
             .collect();
         let purge_futures: Vec<_> =
-            purges.chunks(1).map(|cache_purge| self.purge_each(cache_purge)).collect();
+            purges.chunks(1).map(|cache_purge| self.caches.purge_each(cache_purge)).collect();
         stream::iter(purge_futures)
             .buffer_unordered(MAX_CONCURRENT_PURGES)
             .try_collect::<Vec<_>>()
             .await
             .map(drop)
     }
+}
+
+/// Builds a ledger instruction that makes the unreachable `members` remove the artifact `name` when they rejoin. The instruction uses
+/// the name instead of cache keys, because those members' keys cannot be listed now.
+pub(super) fn named_discard(
+    routes: &Routes,
+    name: &ArtifactName,
+    references: &BTreeSet<String>,
+    members: Vec<u64>,
+) -> Discard {
+    let roots =
+        routes.iter().filter_map(|route| Some((route.root()?, route.preset() == Some(name.kind))));
+    let with_references = |version| references.iter().cloned().chain([version]).collect();
+    Discard::Named(Box::new(NamedDiscard {
+        members,
+        kind: name.kind.about().name.to_owned(),
+        repository: name.repository.clone(),
+        is_beginning: name.is_beginning,
+        references: name.version.clone().map(with_references),
+        roots: roots.collect(),
+    }))
 }
 
 fn unclear_tag_error(name: &ArtifactName, versions: &[String], is_lost: bool) -> KeepError {

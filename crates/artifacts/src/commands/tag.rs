@@ -1,5 +1,6 @@
 //! The `tag` command, which points a branch or tag at a kept version of a model or an image.
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -8,13 +9,13 @@ use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::{ArtifactName, HubRequest};
 use straightway_proxy::clock::now_ms;
 
-use super::names::no_match_text;
 use super::records::{LedgerAdditions, paths_of};
 use crate::error::KeepError;
 use crate::inventory::Artifact;
-use crate::keep::{hold_for_tag, resolve};
-use crate::ledger::Requester;
-use crate::service::Artifacts;
+use crate::keep::{Keeps, hold_for_tag, resolve};
+use crate::ledger::{Requester, SiteLedger};
+use crate::proxy_slot::ProxySlot;
+use crate::search::{Finder, no_match_text};
 
 /// Maximum length of a tag, as in the OCI distribution specification.
 const MAX_TAG_BYTES: usize = 128;
@@ -45,7 +46,19 @@ pub struct TagReport {
     pub tags: TagChanges,
 }
 
-impl Artifacts {
+/// Runs `tag`.
+#[derive(Debug)]
+pub struct Tagger {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    finder: Arc<Finder>,
+}
+
+impl Tagger {
+    pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>) -> Self {
+        Self { ledger: keeps.ledger.clone(), proxy: keeps.proxy.clone(), finder: finder.clone() }
+    }
+
     /// Points `tag` at the version `name`, at each mirror that keeps it. The tag gets a hold that ends with the version's keep, so that the
     /// version does not depend on its other tags.
     ///
@@ -65,8 +78,8 @@ impl Artifacts {
         Box::pin(async move {
             check_arguments(name, tag).map_err(KeepError::Invalid)?;
             self.ledger.require_current().await?;
-            let name = self.expand_revision(name).await?;
-            let (artifacts, _) = self.find(&name).await?;
+            let name = self.finder.expand_revision(name).await?;
+            let (artifacts, _) = self.finder.find(&name).await?;
             if artifacts.is_empty() {
                 return Err(KeepError::NotFound(no_match_text(&name)));
             }
@@ -91,7 +104,7 @@ impl Artifacts {
                 record.is_retagged = true;
                 let host = item.files().next().map_or("", |file| file.host_and_path().0);
                 let tag_paths = paths_of(&artifact.route, host, &record, |_| false);
-                let resolved_paths = resolve(None, &self.keeps.routes(), &[tag_paths]).await;
+                let resolved_paths = resolve(None, &self.proxy.routes(), &[tag_paths]).await;
                 let files = resolved_paths.into_iter().flat_map(|paths| paths.files.into_values());
                 let addition = additions.add_record(
                     &self.ledger.read(),

@@ -11,16 +11,16 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::key::ResponseKey;
 
-use super::names::no_match_text;
 use super::verify_report::{
     CheckState, LedgerFinding, StemHistory, VerifiedArtifact, VerifiedFile, VerifyReport,
 };
 use crate::error::KeepError;
 use crate::fault::KeepFault;
 use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
-use crate::keep::{Keeps, KeptVersions};
-use crate::ledger::LEDGER_STEM;
-use crate::service::Artifacts;
+use crate::keep::{KeepStatus, Keeps, KeptVersions, MemberCaches, Refetcher, ReplicaChecker};
+use crate::ledger::{LEDGER_STEM, SiteLedger};
+use crate::proxy_slot::ProxySlot;
+use crate::search::{Finder, no_match_text};
 
 /// Maximum number of files that a single node verifies concurrently. Each takes about 5 MiB of buffers.
 const MAX_CONCURRENT_CHECKS: usize = 16;
@@ -40,7 +40,7 @@ pub struct VerifyProgress {
 /// A `verify` command that has selected its artifacts and is ready to run.
 #[derive(Debug)]
 pub struct Verification {
-    artifacts: Arc<Artifacts>,
+    verifier: Arc<Verifier>,
     names: Vec<String>,
     kept_versions: KeptVersions,
     /// The versions to verify, as they were before the checks.
@@ -51,7 +51,31 @@ pub struct Verification {
 /// Artifacts, keyed by `(versioned name, mirror name)`.
 type Versions = BTreeMap<(String, Arc<str>), Artifact>;
 
-impl Artifacts {
+/// Runs `verify`.
+#[derive(Debug)]
+pub struct Verifier {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    members: Arc<MemberCaches>,
+    status: Arc<KeepStatus>,
+    checker: Arc<ReplicaChecker>,
+    refetcher: Arc<Refetcher>,
+    finder: Arc<Finder>,
+}
+
+impl Verifier {
+    pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            members: keeps.members.clone(),
+            status: keeps.status.clone(),
+            checker: keeps.checker.clone(),
+            refetcher: keeps.refetcher.clone(),
+            finder: finder.clone(),
+        }
+    }
+
     /// Prepares the verification of all stored versions that match these names or name prefixes.
     ///
     /// # Errors
@@ -66,12 +90,12 @@ impl Artifacts {
                 return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
             }
             self.ledger.require_current().await?;
-            self.keeps.detect_unreachable().await;
-            self.keeps.wait_for_writes().await;
+            self.members.detect_unreachable().await;
+            self.members.wait_for_writes().await;
             let mut selected_versions = Versions::new();
             for input in &names {
-                let name = self.parse_required_name(input, true)?;
-                let (matches, missing_members) = self.select(input, |_| true).await?;
+                let name = self.finder.parse_required_name(input, true)?;
+                let (matches, missing_members) = self.finder.select(input, |_| true).await?;
                 if matches.is_empty() && !name.repository.is_empty() {
                     return Err(match missing_members.first() {
                         Some(MissingMember { id, .. }) => KeepError::MemberUnreachable(format!(
@@ -83,9 +107,9 @@ impl Artifacts {
                 add_versions(&mut selected_versions, matches);
             }
             Ok(Verification {
-                artifacts: self.clone(),
+                verifier: self.clone(),
                 names,
-                kept_versions: self.keeps.versions(),
+                kept_versions: self.status.versions(),
                 selected_versions,
                 histories: HashMap::new(),
             })
@@ -107,8 +131,8 @@ impl Verification {
         progress: &VerifyProgress,
     ) -> BoxFuture<'_, Result<VerifyReport, KeepError>> {
         Box::pin(async move {
-            let ledger_check = Box::pin(self.artifacts.keeps.read_back_now(LEDGER_STEM)).await;
-            let ledger = LedgerFinding::of(&ledger_check, self.artifacts.ledger.is_lost());
+            let ledger_check = Box::pin(self.verifier.checker.read_back_now(LEDGER_STEM)).await;
+            let ledger = LedgerFinding::of(&ledger_check, self.verifier.ledger.is_lost());
             self.check(self.due_stems(&self.selected_versions), progress).await;
             Box::pin(self.repair()).await;
             // List the versions again, because a repaired file list may reveal more files to check.
@@ -135,7 +159,7 @@ impl Verification {
         let mut current_versions = Versions::new();
         let mut missing_members = BTreeMap::new();
         for input in &self.names {
-            let (matches, missing) = self.artifacts.select(input, |_| true).await?;
+            let (matches, missing) = self.verifier.finder.select(input, |_| true).await?;
             add_versions(&mut current_versions, matches);
             missing_members.extend(missing.into_iter().map(|member| (member.id, member)));
         }
@@ -148,7 +172,7 @@ impl Verification {
         let mut tried = Versions::new();
         while untried.peek().is_some() {
             let mut batch: Vec<_> = untried.by_ref().take(TRIALS_PER_SCAN).collect();
-            let trials = self.artifacts.with_inventory(move |inventory| {
+            let trials = self.verifier.finder.with_inventory(move |inventory| {
                 for (_, artifact) in &mut batch {
                     inventory.try_as_client(artifact);
                 }
@@ -157,13 +181,13 @@ impl Verification {
             tried.extend(trials.await?.0);
         }
         // A member that is cut off finds no fault.
-        self.artifacts.ledger.require_current().await?;
+        self.verifier.ledger.require_current().await?;
         Ok(tried)
     }
 
     /// Names the cause for the kept versions whose route is gone, and adds those below the given prefixes that no mirror lists.
     fn report_unrouted(&self, reports: &mut Vec<VerifiedArtifact>) {
-        let losses = self.artifacts.keeps.losses().into_iter();
+        let losses = self.verifier.status.losses().into_iter();
         let mut names: BTreeSet<_> =
             losses.filter(|loss| loss.is_unrouted).map(|loss| loss.name).collect();
         let advice = || Some(KeepFault::Unrouted.to_string());
@@ -214,7 +238,7 @@ impl Verification {
     }
 
     async fn check(&mut self, stems: BTreeMap<String, u64>, progress: &VerifyProgress) {
-        let keeps = &self.artifacts.keeps;
+        let checker = &self.verifier.checker;
         progress.total_bytes.fetch_add(stems.values().sum(), Ordering::Relaxed);
         let checks = stream::iter(stems).map(|(stem, len)| async move {
             let counted_bytes = AtomicU64::new(0);
@@ -224,12 +248,12 @@ impl Verification {
                     .done_bytes
                     .fetch_add(bytes.min(len).saturating_sub(previous_bytes), Ordering::Relaxed);
             };
-            let check = Box::pin(keeps.verify(&stem, len, &report_progress)).await;
+            let check = Box::pin(checker.verify(&stem, len, &report_progress)).await;
             report_progress(len);
             (stem, check)
         });
-        let concurrency = if keeps.cluster().is_some() {
-            Keeps::CLUSTER_CONCURRENT_CHECKS
+        let concurrency = if self.verifier.ledger.cluster().is_some() {
+            ReplicaChecker::CLUSTER_CONCURRENT_CHECKS
         } else {
             // With more files than cores, a batch is ready whenever a core has hashed the previous one.
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -256,21 +280,21 @@ impl Verification {
             }
         }
         if needs_repair {
-            self.artifacts.keeps.repair(&files_by_keep).await;
+            self.verifier.refetcher.repair(&files_by_keep).await;
         }
     }
 
     /// Downloads the artifact's damaged files again. Files that are protected from eviction are skipped, because they are repaired
     /// separately. Missing files are skipped too, because clients may never have requested them.
     async fn refetch_unkept(&self, artifact: &Artifact) {
-        let Some(proxy) = self.artifacts.keeps.proxy() else { return };
+        let Some(proxy) = self.verifier.proxy.get() else { return };
         let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
         let documents = artifact
             .documents
             .iter()
             .map(|document| (ResponseKey::parse(&document.key).kept_stem(), &document.path));
         for (stem, path) in documents.chain(files).collect::<Vec<_>>() {
-            if !self.artifacts.keeps.is_kept_anywhere(stem)
+            if !self.verifier.ledger.responses.is_kept_anywhere(stem)
                 && self
                     .histories
                     .get(stem)

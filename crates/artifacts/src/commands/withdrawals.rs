@@ -7,26 +7,35 @@ use straightway_ledger::{Action, ChangeStamp, Item, Precondition, RepositoryId};
 use straightway_mirrors::record::RecordReason;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::{Route, WithdrawalChange};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::records::LedgerAdditions;
 use crate::cluster::LedgerSyncState;
 use crate::inventory::WITHDRAWN_WARNING;
-use crate::ledger::{Requester, mirror_of};
-use crate::service::Artifacts;
+use crate::keep::Keeps;
+use crate::ledger::{Requester, SiteLedger, mirror_of};
 
 /// How long the client of a page waits for the note. A note that is lost is made again after the service's next answer.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Artifacts {
+/// Commits the withdrawals that the mirrors find.
+#[derive(Debug)]
+pub(crate) struct WithdrawalRecorder {
+    ledger: Arc<SiteLedger>,
+    /// Held while a withdrawal is committed.
+    turn: Arc<Mutex<()>>,
+}
+
+impl WithdrawalRecorder {
+    pub(crate) fn new(keeps: &Keeps) -> Self {
+        Self { ledger: keeps.ledger.clone(), turn: Arc::default() }
+    }
+
     /// Commits `changes` to the records of the mirror `route`, one package at a time.
-    pub(crate) async fn record_withdrawals(
-        self: Arc<Self>,
-        route: Arc<Route>,
-        changes: Vec<WithdrawalChange>,
-    ) {
+    pub(crate) async fn record(self: Arc<Self>, route: Arc<Route>, changes: Vec<WithdrawalChange>) {
         let note = async move {
-            let turn = self.withdrawal_turn.clone().lock_owned().await;
+            let turn = self.turn.clone().lock_owned().await;
             let runtime = self.ledger.runtime.clone();
             let commit = runtime.spawn(async move {
                 let _turn = turn;

@@ -1,4 +1,6 @@
 //! When a version became current at this site, for the dates of its files in a bucket.
+use std::sync::Arc;
+
 use straightway_ledger::{
     HistoryAction, HistoryEntry, HistoryItem, ItemId, MirrorId, RepositoryId,
 };
@@ -6,9 +8,20 @@ use straightway_mirrors::HubRequest;
 use straightway_mirrors::record::RecordReason;
 use straightway_proxy::Route;
 
-use crate::service::Artifacts;
+use crate::keep::Keeps;
+use crate::ledger::SiteLedger;
 
-impl Artifacts {
+/// Reads the dates of versions from the ledger.
+#[derive(Debug)]
+pub struct VersionDates {
+    ledger: Arc<SiteLedger>,
+}
+
+impl VersionDates {
+    pub(crate) fn new(keeps: &Keeps) -> Self {
+        Self { ledger: keeps.ledger.clone() }
+    }
+
     /// Returns when `version` was first imported, or when a command last moved `tag` if that was later, in Unix milliseconds. All members
     /// agree on it. The tag's own time would not do, because importing the same version again renews that.
     pub fn current_since_ms(

@@ -2,6 +2,8 @@
 mod dates;
 mod filter;
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 pub use straightway_ledger::{HistoryAction, HistoryItem, HoldLength};
@@ -9,9 +11,12 @@ use straightway_ledger::{HistoryEntry, HistoryTarget, Purge};
 use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::Routes;
 
+pub use self::dates::VersionDates;
 use self::filter::HistoryFilter;
 use crate::error::KeepError;
-use crate::service::Artifacts;
+use crate::keep::Keeps;
+use crate::ledger::SiteLedger;
+use crate::proxy_slot::ProxySlot;
 
 /// The placeholder that replaces a purged key, prefix or tag for users who may not see it.
 const WITHHELD: &str = "(withheld)";
@@ -69,7 +74,18 @@ pub struct ListedChange {
     pub more_artifacts: usize,
 }
 
-impl Artifacts {
+/// Runs `history`.
+#[derive(Debug)]
+pub struct History {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+}
+
+impl History {
+    pub(crate) fn new(keeps: &Keeps) -> Self {
+        Self { ledger: keeps.ledger.clone(), proxy: keeps.proxy.clone() }
+    }
+
     /// Returns the history entries that match `request`. A partitioned member returns its local entries, which may be out of date.
     ///
     /// # Errors
@@ -79,7 +95,7 @@ impl Artifacts {
         Box::pin(async move {
             let ledger = self.ledger.clone();
             let is_current = ledger.require_current().await.is_ok();
-            let routes = self.keeps.routes();
+            let routes = self.proxy.routes();
             let listing = self.ledger.runtime.spawn_blocking(move || {
                 let entries = ledger.read().history().entries();
                 let dropped_until_ms = ledger.read().history().dropped_until_ms();

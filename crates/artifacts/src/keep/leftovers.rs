@@ -4,15 +4,20 @@
 //! The command's lease protects those copies from eviction on every member, but the replica assignment does not count them. A small member
 //! could therefore lack room for its assigned files, or evict a file that the command skipped as already stored.
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use futures_util::future::join_all;
 use straightway_ledger::{File, LeasePhase};
 use straightway_proxy::keep::Replica;
 
+use super::calls::MemberCalls;
 use super::lease::CommandLease;
-use super::members::split_into_batches;
-use super::replicas::{ReplicaListing, is_complete, lease_name};
-use super::service::Keeps;
+use super::leases::Leases;
+use super::members::{MemberCaches, split_into_batches};
+use super::replicas::{ReplicaListing, Replicator, is_complete, lease_name};
+use crate::cluster::{MEMBER_CALL_TIMEOUT, MemberCall};
 use crate::error::KeepError;
+use crate::ledger::SiteLedger;
 use crate::placement::{Placement, extent_at};
 
 /// How to treat a partly stored body that an earlier import or download has left behind.
@@ -24,13 +29,23 @@ pub(crate) enum IncompleteBodyPolicy {
     Move,
 }
 
-impl Keeps {
+/// Drops or moves the copies that earlier commands have left of leased files.
+#[derive(Debug)]
+pub(crate) struct Leftovers {
+    pub(super) ledger: Arc<SiteLedger>,
+    pub(super) members: Arc<MemberCaches>,
+    pub(super) calls: Arc<MemberCalls>,
+    pub(super) leases: Arc<Leases>,
+    pub(super) replicator: Option<Arc<Replicator>>,
+}
+
+impl Leftovers {
     /// Cleans up leftover copies of the files that a command is about to store. `lease` lists those files. Drops orphaned slices, and moves
     /// each stored body to the members assigned to store it. Files that are already kept (protected from eviction) are not moved.
     ///
     /// # Errors
     /// The cluster cannot take a change now.
-    pub(crate) async fn clear_leftovers(
+    pub(crate) async fn clear(
         &self,
         lease: &CommandLease,
         incomplete_bodies: IncompleteBodyPolicy,
@@ -38,7 +53,7 @@ impl Keeps {
         self.drop_leased_strays(lease).await;
         let Some(replicator) = &self.replicator else { return Ok(()) };
         let stems = self.stems_to_move(lease, &replicator.placement());
-        let member_count = self.cluster().map_or(0, |cluster| cluster.members().len());
+        let member_count = self.ledger.cluster().map_or(0, |cluster| cluster.members().len());
         let mut other_members = replicator.other_members();
         let mut must_move = false;
         for stems in split_into_batches(&stems) {
@@ -58,10 +73,34 @@ impl Keeps {
             }
         }
         if must_move {
-            self.extend_lease(lease, LeasePhase::Copying, Vec::new()).await?;
+            self.leases.extend(lease, LeasePhase::Copying, Vec::new()).await?;
             replicator.run_rounds(Some(&[lease_name(lease.id)]), None).await;
         }
         Ok(())
+    }
+
+    /// Asks all members to free the orphaned slices (body slices without stored headers) of the leased files.
+    async fn drop_leased_strays(&self, lease: &CommandLease) {
+        let slice_len = self.ledger.responses.slice_len();
+        let stems: Vec<_> = {
+            let ledger = self.ledger.read();
+            let Some(lease) = ledger.leases().get(&lease.id) else { return };
+            let sliced_bodies =
+                lease.files().flat_map(File::keys).filter(|(_, bytes)| *bytes > slice_len);
+            sliced_bodies.map(|(stem, _)| stem.to_string()).collect()
+        };
+        for stems in split_into_batches(&stems) {
+            let call_member = |member| {
+                self.calls.call(member, MemberCall::DropStrays(stems.to_vec()), MEMBER_CALL_TIMEOUT)
+            };
+            if join_all(self.members.reachable_members().into_iter().map(call_member))
+                .await
+                .iter()
+                .any(Result::is_err)
+            {
+                return;
+            }
+        }
     }
 
     /// Returns the sequence number of the last ledger change, or `None` unless exactly one lease (the caller's) exists. Two equal numbers
@@ -89,7 +128,7 @@ impl Keeps {
         versions.retain(|sources| !is_complete(sources));
         for (member, replica) in versions.concat() {
             let parts: Vec<_> = present_parts(replica).collect();
-            self.drop_parts_at(member, replica, &parts).await;
+            self.calls.drop_parts_at(member, replica, &parts).await;
         }
     }
 }

@@ -2,22 +2,22 @@
 //!
 //! Unreachable members are skipped, because they are not responsible for any keys.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use straightway_cache::{CacheError, Keep, KeepStem};
-use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StemSummary;
 use tokio::time::{sleep, timeout};
 
 use super::messages::KeepLoss;
-use crate::cluster::{MemberAnswer, MemberCall, try_call};
+use crate::cluster::{KeeperChoice, LedgerSyncState, MemberAnswer, MemberCall, try_call};
 use crate::error::KeepError;
 use crate::ledger::SiteLedger;
+use crate::proxy_slot::ProxySlot;
 use crate::storage::KeepStorage;
 use crate::units::human_bytes;
 
@@ -38,16 +38,55 @@ const PROBE_KEEP_NAME: &str = "\u{1}room";
 
 /// Gives commands access to the caches of this node and of the other members.
 #[derive(Debug)]
-pub(super) struct MemberCaches {
+pub(crate) struct MemberCaches {
     pub(super) ledger: Arc<SiteLedger>,
     pub(super) storage: KeepStorage,
-    /// The node's proxy, set once the node has routes.
-    pub(super) proxy: OnceLock<Arc<Proxy>>,
+    pub(super) proxy: ProxySlot,
     /// For each import running on this node, the stem (key prefix) of the body that it is currently storing.
     pub(super) imported_stems: Mutex<Vec<Weak<str>>>,
 }
 
 impl MemberCaches {
+    /// The ID of this member, or 0 for a single node.
+    pub(crate) fn local_id(&self) -> u64 {
+        self.ledger.member_id().unwrap_or_default()
+    }
+
+    /// Returns the IDs of all reachable members, including this node.
+    pub(super) fn reachable_members(&self) -> Vec<u64> {
+        let Some(cluster) = self.ledger.cluster() else { return vec![self.local_id()] };
+        cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
+    }
+
+    /// Whether hashing assigns `stem`, a file's key or a background task's name, to this member. The assigned member monitors and repairs
+    /// the file, or runs the task. Always `true` on a standalone node.
+    pub(super) fn owns(&self, stem: &str) -> bool {
+        self.ledger
+            .cluster()
+            .is_none_or(|cluster| cluster.keeper(stem, KeeperChoice::VotersFirst).is_none())
+    }
+
+    /// Whether this node should run the background task `task_name` now: the task is assigned to this node, and the node's ledger is up to
+    /// date.
+    pub(crate) fn should_run_task(&self, task_name: &str) -> bool {
+        self.owns(task_name)
+            && self.ledger.sync_state() == LedgerSyncState::Current
+            && self.ledger.cluster().is_none_or(|cluster| {
+                cluster.may_serve() && self.ledger.responses.missed_purge_count().is_none()
+            })
+    }
+
+    /// Registers a running import under the key prefix `stem`, so that no member frees its slices as orphans. The registration lasts until
+    /// the returned value is dropped.
+    #[must_use]
+    pub(crate) fn register_import(&self, stem: &str) -> Arc<str> {
+        let stem = Arc::from(stem);
+        let mut imported_stems = self.imported_stems.lock();
+        imported_stems.retain(|stem| stem.strong_count() > 0);
+        imported_stems.push(Arc::downgrade(&stem));
+        stem
+    }
+
     /// Whether an import running on this node is writing a body under the key prefix `stem`, to any member.
     pub(super) fn is_importing(&self, stem: &str) -> bool {
         self.imported_stems.lock().iter().filter_map(Weak::upgrade).any(|other| *other == *stem)
@@ -55,7 +94,7 @@ impl MemberCaches {
 
     /// Waits until all members have finished storing the responses that clients have received. A single slow download makes this wait for
     /// the full [`SETTLE_TIMEOUT`], so call it only once per request.
-    pub(super) async fn wait_for_writes(&self) {
+    pub(crate) async fn wait_for_writes(&self) {
         tokio::join!(self.wait_for_local_writes(), self.call_other_members(|| MemberCall::Stores));
     }
 
@@ -67,7 +106,7 @@ impl MemberCaches {
 
     /// Waits until each other member has either responded or been marked unreachable, so that a command does not rely on a member that has
     /// just failed.
-    pub(super) async fn detect_unreachable(&self) {
+    pub(crate) async fn detect_unreachable(&self) {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return };
         let probe_member = |member| async move {
             let ping =
@@ -126,7 +165,7 @@ impl MemberCaches {
     }
 
     /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
-    pub(super) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
+    pub(crate) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
         let keys_of_member = |member| async move {
             let mut all_keys = Vec::new();
             let mut next_cursor = Some(0);

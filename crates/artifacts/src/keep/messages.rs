@@ -1,5 +1,5 @@
-//! The request and response types of `/api/keeps`, the API that protects files from eviction. [`Keeps`](super::Keeps) uses the same types
-//! inside the node.
+//! The request and response types of `/api/keeps`, the API that protects files from eviction. The parts of [`Keeps`](super::Keeps) use the
+//! same types inside the node.
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};

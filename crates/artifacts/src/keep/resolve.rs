@@ -8,8 +8,8 @@ use straightway_mirrors::Digest;
 use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary};
 use straightway_proxy::{Route, Routes};
 
+use super::files::StoredFiles;
 use super::messages::WantedFile;
-use super::service::Keeps;
 use super::stored::parts_under_key;
 use crate::ledger::role_of;
 use crate::placement::MAX_UNSPLIT_BYTES;
@@ -42,18 +42,18 @@ pub(crate) struct ResolvedPaths {
 /// Memoizes what the members store under each stem (key prefix), so that each stem is queried only once.
 struct StemContentCache<'a> {
     /// The handle for querying the members. If `None`, every file is treated as not stored.
-    keeps: Option<&'a Keeps>,
+    stored_files: Option<&'a StoredFiles>,
     by_stem: HashMap<String, StemSummary>,
 }
 
-/// Resolves the URL paths in `wanted_paths` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks
-/// up which files are stored.
+/// Resolves the URL paths in `wanted_paths` into ledger file entries, and skips paths that no route caches. If `stored_files` is given,
+/// also looks up which files are stored.
 pub(crate) async fn resolve(
-    keeps: Option<&Keeps>,
+    stored_files: Option<&StoredFiles>,
     routes: &Routes,
     wanted_paths: &[WantedPaths],
 ) -> Vec<ResolvedPaths> {
-    let mut contents = StemContentCache { keeps, by_stem: HashMap::new() };
+    let mut contents = StemContentCache { stored_files, by_stem: HashMap::new() };
     let mut resolved_paths: Vec<_> =
         wanted_paths.iter().map(|_| ResolvedPaths::default()).collect();
     let mut pending_files: Vec<_> = wanted_paths
@@ -179,13 +179,13 @@ impl ResolvedPaths {
 
 impl StemContentCache<'_> {
     async fn load(&mut self, stems: BTreeSet<&str>) {
-        let Some(keeps) = self.keeps else { return };
+        let Some(stored_files) = self.stored_files else { return };
         let uncached_stems: Vec<_> = stems
             .into_iter()
             .filter(|stem| !self.by_stem.contains_key(*stem))
             .map(str::to_owned)
             .collect();
-        let contents = keeps.contents(&uncached_stems).await;
+        let contents = stored_files.contents(&uncached_stems).await;
         self.by_stem.extend(uncached_stems.into_iter().zip(contents));
     }
 

@@ -1,5 +1,6 @@
 //! [`KeepRoom`]: how much more a site can keep.
-use super::service::Keeps;
+use super::replicas::Replicator;
+use crate::ledger::SiteLedger;
 
 /// What is left of a limit.
 #[derive(Debug, Clone, Copy, Default)]
@@ -19,19 +20,18 @@ pub struct KeepRoom {
     pub objects: Remainder,
 }
 
-impl Keeps {
-    /// Returns how much more can be kept. Does not wait.
-    pub fn room(&self) -> KeepRoom {
-        let disks = &self.storage().disks;
-        let bytes = match self.replicator.as_ref().map(|replicator| replicator.placement()) {
+impl KeepRoom {
+    pub(super) fn of(ledger: &SiteLedger, replicator: Option<&Replicator>) -> Self {
+        let disks = &ledger.copy.storage.disks;
+        let bytes = match replicator.map(Replicator::placement) {
             Some(placement) => {
                 Remainder { free: placement.free_bytes, limit: placement.capacity_bytes() }
             }
             None => Remainder::of((disks.kept_bytes(), disks.keep_limit())),
         };
-        let counts = disks.keep_counts().into_iter().chain([self.ledger.read().key_count()]);
+        let counts = disks.keep_counts().into_iter().chain([ledger.read().key_count()]);
         let tightest = counts.max_by_key(|(used, limit)| (used << 20).checked_div(*limit));
-        KeepRoom { bytes, objects: Remainder::of(tightest.unwrap_or_default()) }
+        Self { bytes, objects: Remainder::of(tightest.unwrap_or_default()) }
     }
 }
 

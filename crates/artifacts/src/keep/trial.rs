@@ -9,14 +9,26 @@ use straightway_mirrors::{ArtifactName, Family, HubRepository};
 use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary, TrialOutcome};
 use straightway_proxy::{RepositoryRecords, Route};
 
-use super::service::Keeps;
+use super::files::StoredFiles;
+use super::records::RecordCache;
 use super::stored::locate_file;
 use crate::fault::KeepFault;
+use crate::ledger::SiteLedger;
+use crate::proxy_slot::ProxySlot;
 
 /// Maximum number of recorded commits that are searched for a lost proof. A mirror searches as many.
 const MAX_OTHER_COMMITS: usize = 32;
 /// How often a failing trial is made while commands change the ledger.
 const MAX_ATTEMPTS: usize = 3;
+
+/// Reads kept versions: their entries in the ledger, their parsed records and their stored files.
+#[derive(Debug)]
+pub(crate) struct KeptView {
+    pub(crate) ledger: Arc<SiteLedger>,
+    pub(crate) proxy: ProxySlot,
+    pub(crate) records: RecordCache,
+    pub(crate) files: Arc<StoredFiles>,
+}
 
 /// The trials of one scan or command.
 #[derive(Default)]
@@ -33,7 +45,7 @@ pub(crate) enum TrialFailure {
 }
 
 struct ItemTrial<'a> {
-    keeps: &'a Keeps,
+    view: &'a KeptView,
     id: &'a ItemId,
     files: &'a [File],
     /// The [`file_name`] of each response that the caller has not found, with all files of that name.
@@ -60,33 +72,33 @@ impl ClientTrials {
     /// its files of which a part is in no cache.
     pub(crate) fn run<'a>(
         &'a mut self,
-        keeps: &'a Keeps,
+        view: &'a KeptView,
         id: &'a ItemId,
         absent_keys: &'a [String],
     ) -> BoxFuture<'a, Result<(), TrialFailure>> {
         Box::pin(async move {
             let mut result = Ok(());
             for _ in 0..MAX_ATTEMPTS {
-                let revision = keeps.ledger.revision.count();
-                result = self.run_once(keeps, id, absent_keys).await;
-                if result.is_ok() || keeps.ledger.revision.count() == revision {
+                let revision = view.ledger.revision.count();
+                result = self.run_once(view, id, absent_keys).await;
+                if result.is_ok() || view.ledger.revision.count() == revision {
                     break;
                 }
             }
-            if keeps.is_behind() { Err(TrialFailure::Unknown) } else { result }
+            if view.ledger.is_behind() { Err(TrialFailure::Unknown) } else { result }
         })
     }
 
     async fn run_once(
         &mut self,
-        keeps: &Keeps,
+        view: &KeptView,
         id: &ItemId,
         absent_keys: &[String],
     ) -> Result<(), TrialFailure> {
         let files: Vec<_>;
         let documents: Vec<_>;
         let mut trial = {
-            let ledger = keeps.ledger.read();
+            let ledger = view.ledger.read();
             let Some(item) = ledger.item(id).filter(|item| item.is_held()) else { return Ok(()) };
             if let Some(name) =
                 id.repository().filter(|name| !item.is_own() && ledger.is_own_name(name))
@@ -102,7 +114,7 @@ impl ClientTrials {
             documents =
                 item.files().filter(|file| file.role == FileRole::Document).cloned().collect();
             ItemTrial {
-                keeps,
+                view,
                 id,
                 files: &files,
                 absent_names: group_by_name(&files, absent_keys),
@@ -116,7 +128,7 @@ impl ClientTrials {
         };
         let route = trial.try_files().await?;
         // Lists and tags are requested at the route of the files, but another route may have taken their paths.
-        let routes = keeps.routes();
+        let routes = view.proxy.routes();
         if documents.iter().any(|file| !file.url.is_empty() && locate_file(&routes, file).is_none())
         {
             return Err(KeepFault::Unrouted.into());
@@ -128,7 +140,7 @@ impl ClientTrials {
 impl<'a> ItemTrial<'a> {
     /// Returns the route of the files, if any is stored.
     async fn try_files(&mut self) -> Result<Option<Arc<Route>>, TrialFailure> {
-        let routes = self.keeps.routes();
+        let routes = self.view.proxy.routes();
         // A branch or tag may have moved on, so a recorded version is judged by the paths that name it.
         let skips_pointers =
             self.is_recorded && self.files.iter().any(|file| file.role == FileRole::Distinct);
@@ -225,7 +237,7 @@ impl<'a> ItemTrial<'a> {
     fn add_other_commits(&mut self) {
         // An own model is read only at its own paths.
         let Some(repository) = self.id.repository().filter(|_| !self.is_own) else { return };
-        let ledger = self.keeps.ledger.read();
+        let ledger = self.view.ledger.read();
         let recorded = ledger.versions(repository).filter(|(_, item)| item.is_recorded());
         self.other_revisions.extend(recorded.take(MAX_OTHER_COMMITS).filter_map(
             |(id, _)| match id {
@@ -267,7 +279,7 @@ impl<'a> ItemTrial<'a> {
             version: None,
             is_beginning: false,
         };
-        self.keeps.records.get(&name).await
+        self.view.records.get(&name).await
     }
 
     fn is_described_by(&self, record: &StoredRecord) -> bool {
@@ -278,7 +290,7 @@ impl<'a> ItemTrial<'a> {
     /// Whether a login has a proof for another spelling of `file`, which stands in for a lost one.
     async fn has_login_at_branch(&self, file: &File) -> Result<bool, TrialFailure> {
         for other in self.spellings(file) {
-            if let Some(path) = locate_file(&self.keeps.routes(), &other)
+            if let Some(path) = locate_file(&self.view.proxy.routes(), &other)
                 && self.request(&path).await? == TrialOutcome::MayNeedLogin
             {
                 return Ok(true);
@@ -293,7 +305,7 @@ impl<'a> ItemTrial<'a> {
             self.spellings(file).iter().map(|other| other.key.to_string()).collect();
         let name_count = stems.len();
         stems.extend(file.blob.as_ref().map(ToString::to_string));
-        let contents = self.keeps.contents(&stems).await;
+        let contents = self.view.files.contents(&stems).await;
         // A branch may have moved on to other bytes.
         let names_file = |name: &StemSummary| {
             name.is_reachable_by_url()
@@ -313,7 +325,7 @@ impl<'a> ItemTrial<'a> {
         };
         let Some(kind) = route.preset() else { return Ok(()) };
         let records = self.load_records(&route).await.unwrap_or_default();
-        let tags: Vec<_> = self.keeps.ledger.read().tags_at(self.id).cloned().collect();
+        let tags: Vec<_> = self.view.ledger.read().tags_at(self.id).cloned().collect();
         for record in &records.versions {
             let artifact = &record.artifact;
             if !self.is_described_by(record) {
@@ -399,7 +411,7 @@ impl<'a> ItemTrial<'a> {
             }
             let stem = path.stem();
             let body_stem = path.blob_key(Some(&file.digest.to_string())).unwrap_or(stem.clone());
-            let contents = self.keeps.contents(&[stem, body_stem]).await;
+            let contents = self.view.files.contents(&[stem, body_stem]).await;
             if !matches!(&contents[..], [name, body] if name.is_reachable_by_url() && body.part == Completeness::Body)
             {
                 return Err(KeepFault::LacksFile(file.name.clone()).into());
@@ -439,14 +451,16 @@ impl<'a> ItemTrial<'a> {
         Ok(match outcome {
             TrialOutcome::Served if !needs_page => true,
             TrialOutcome::MayNeedLogin if had_no_login && !self.relies_on_proof => false,
-            _ => self.keeps.contents(&[stem]).await.iter().any(StemSummary::is_reachable_by_url),
+            _ => {
+                self.view.files.contents(&[stem]).await.iter().any(StemSummary::is_reachable_by_url)
+            }
         })
     }
 
     /// Tries `path`. Fails for the outcomes that no stored proof can outweigh.
     async fn request(&self, path: &KeepablePath) -> Result<TrialOutcome, TrialFailure> {
         tokio::task::yield_now().await;
-        match path.try_without_service(self.keeps.proxy().ok_or(KeepFault::Unrouted)?).await {
+        match path.try_without_service(self.view.proxy.get().ok_or(KeepFault::Unrouted)?).await {
             TrialOutcome::Refused(message) => Err(KeepFault::Refused(message).into()),
             TrialOutcome::NeedsRouteCredentials => Err(KeepFault::RouteCredentials.into()),
             TrialOutcome::Unknown => Err(TrialFailure::Unknown),

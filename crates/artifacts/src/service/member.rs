@@ -42,7 +42,7 @@ impl LocalMember {
 
     /// Returns the node's proxy, or `None` if the node is still starting or has no routes.
     pub fn proxy(&self) -> Option<Arc<Proxy>> {
-        self.artifacts()?.keeps.proxy().cloned()
+        self.artifacts()?.keeps.proxy.get().cloned()
     }
 
     /// Applies the purge from the Raft log entry `index`. Afterwards the member may report that index as applied.
@@ -137,7 +137,7 @@ impl LocalMember {
                 }
                 _ => {}
             }
-            let keeps = self.artifacts().ok_or("it is starting")?.keeps.clone();
+            let calls = self.artifacts().ok_or("it is starting")?.keeps.calls.clone();
             // Answer these proxy calls inline, so that they do not queue behind work on kept files. They only read memory, and clients are
             // waiting for them.
             let runs_inline = matches!(
@@ -150,7 +150,7 @@ impl LocalMember {
                         | ProxyCall::RangeSums(_)
                 )
             );
-            let answer_future = async move { keeps.handle_call(call).await };
+            let answer_future = async move { calls.handle_call(call).await };
             if runs_inline {
                 return answer_future.await;
             }

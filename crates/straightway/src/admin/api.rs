@@ -114,7 +114,7 @@ static RESOURCES: &[Resource] = resources! {
     }
     /// what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
     "/api/keeps" {
-        Read, Open => json_response(&call.node.artifacts.keeps.list());
+        Read, Open => json_response(&call.node.artifacts.keeps.status.list());
         Post, Purge => keeps::create(&call.node, call.request, &call.requester).await;
         Delete, Purge => keeps::release(&call.node, call.request, &call.requester).await;
     }
@@ -133,7 +133,7 @@ static RESOURCES: &[Resource] = resources! {
     "/api/cluster/remove" { Change, Manage => cluster::change(&call.node, call.request, MemberChange::Remove).await; }
     "/api/cluster/transfer" { Change, Manage => cluster::change(&call.node, call.request, MemberChange::Transfer).await; }
     /// POST accepts a restored or empty cache, or a new disk
-    "/api/confirm" { Post, Manage => json_response(&call.keep_open(call.node.artifacts.confirm()).await?); }
+    "/api/confirm" { Post, Manage => json_response(&call.keep_open(call.node.artifacts.confirmer.confirm()).await?); }
     /// the addresses of the data listeners
     "/api/listeners" { Read, Open => json_response(&call.node.addresses); }
     /// settings that can change at run time: GET, PATCH; POST has the node read all settings again

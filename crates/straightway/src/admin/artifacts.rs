@@ -52,7 +52,7 @@ pub(super) async fn list(
         }
     }
     let name = (includes_files || !raw_name.is_empty())
-        .then(|| node.artifacts.parse_required_name(&raw_name, !includes_files))
+        .then(|| node.artifacts.finder.parse_required_name(&raw_name, !includes_files))
         .transpose()?;
     if node.proxy().is_none() {
         return Ok(ArtifactList::default());
@@ -60,11 +60,11 @@ pub(super) async fn list(
     let name = match name {
         // Expand an abbreviated revision, except for model hubs, where the list may show every commit with that prefix.
         Some(name) if name.kind.family() != Family::Hub => {
-            Some(node.artifacts.expand_revision(&name).await?)
+            Some(node.artifacts.finder.expand_revision(&name).await?)
         }
         other => other,
     };
-    let kept_versions = node.artifacts.keeps.versions();
+    let kept_versions = node.artifacts.keeps.status.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut list = ArtifactList::default();
         let all_names = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
@@ -101,7 +101,7 @@ pub(super) async fn list(
     let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
     let (stems, stored_files): (Vec<_>, Vec<_>) =
         files.filter_map(|file| Some((file.stem.take()?, file))).unzip();
-    let check_times = node.artifacts.keeps.last_checks(&stems).await;
+    let check_times = node.artifacts.keeps.checker.last_checks(&stems).await;
     for (file, checked_ms) in stored_files.into_iter().zip(check_times) {
         file.checked_ms = checked_ms;
     }
@@ -131,16 +131,19 @@ pub(super) async fn delete(
             (name, _) => return Err(unknown_parameter(name, "name, beginning, soft and dry_run")),
         }
     }
-    let name = node.artifacts.parse_required_name(&raw_name, is_beginning)?;
+    let name = node.artifacts.finder.parse_required_name(&raw_name, is_beginning)?;
     if is_dry_run {
-        let kept_names =
-            if soft { KeptNames::default() } else { node.artifacts.preview_removal(&name).await? };
+        let kept_names = if soft {
+            KeptNames::default()
+        } else {
+            node.artifacts.remover.preview_removal(&name).await?
+        };
         return json_response(&preview_document(&kept_names));
     }
     let token = requester.token.as_deref();
     let client = requester.client.map(tracing::field::display);
     tracing::info!(%name, is_beginning, soft, token, client, "purge");
-    json_response(&node.artifacts.remove(&name, soft, requester).await?)
+    json_response(&node.artifacts.remover.remove(&name, soft, requester).await?)
 }
 
 fn parse_bool(name: &str, value: &str) -> Result<bool, Problem> {

@@ -229,7 +229,7 @@ async fn run_import(
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let stock_before =
         if is_offline && !is_dry_run { Some(OfflineSnapshot::capture(node).await) } else { None };
-    let import_result = node.artifacts.import_from(proxy, request, bundle, source).await;
+    let import_result = node.artifacts.importer.import_from(proxy, request, bundle, source).await;
     match &import_result {
         _ if is_dry_run => {}
         Ok((report, _)) if purpose == ImportPurpose::Repair => {

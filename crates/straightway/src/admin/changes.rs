@@ -33,5 +33,5 @@ pub(super) async fn answer(
         }
     }
     let _permit = READER_PERMITS.acquire().await;
-    Ok(node.artifacts.history(request).await?)
+    Ok(node.artifacts.history.history(request).await?)
 }

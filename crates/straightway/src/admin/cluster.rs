@@ -70,7 +70,7 @@ pub(super) async fn change(
     let result = match member_change {
         MemberChange::Add => cluster.add(id).await,
         MemberChange::Remove => {
-            with_keepalive(&extensions, node.artifacts.keeps.drain(id)).await?;
+            with_keepalive(&extensions, node.artifacts.keeps.files.drain(id)).await?;
             cluster.remove_member(id).await
         }
         MemberChange::Transfer => cluster.transfer(id).await,

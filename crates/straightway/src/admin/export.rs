@@ -71,7 +71,7 @@ pub(super) async fn answer(
     // The set ends its task if the client leaves.
     let mut preparation = JoinSet::new();
     preparation.spawn_on(
-        async move { node.artifacts.export(&proxy, &operator, export_request).await },
+        async move { node.artifacts.exporter.export(&proxy, &operator, export_request).await },
         &threads,
     );
     let Some(Ok(prepared)) = with_keepalive(&head.extensions, preparation.join_next()).await else {

@@ -45,7 +45,11 @@ pub(super) async fn create(
     let path_count: usize = keep_request.keeps.iter().map(|keep| keep.files.len()).sum();
     let _permit = swap_permit_if_short(permit, path_count);
     json_response(
-        &with_keepalive(&extensions, node.artifacts.keep(keep_request, token, requester)).await?,
+        &with_keepalive(
+            &extensions,
+            node.artifacts.keep_maker.keep(keep_request, token, requester),
+        )
+        .await?,
     )
 }
 
@@ -65,7 +69,7 @@ pub(super) async fn release(
         }
     }
     let name = name.ok_or_else(|| bad_request("give the name or the path of a keep as ?name="))?;
-    let release = node.artifacts.keeps.release(&name, lock_file.as_deref(), requester);
+    let release = node.artifacts.keeps.releaser.release(&name, lock_file.as_deref(), requester);
     json_response(&with_keepalive(request.extensions(), release).await?)
 }
 
@@ -82,8 +86,11 @@ pub(super) async fn answer_leases(
             let (permit, lease_request) = read_paths::<LeaseRequest>(request).await?;
             let _permit = swap_permit_if_short(permit, lease_request.files.len());
             json_response(
-                &with_keepalive(&extensions, node.artifacts.keeps.lease(lease_request, requester))
-                    .await?,
+                &with_keepalive(
+                    &extensions,
+                    node.artifacts.keeps.client_leases.lease(lease_request, requester),
+                )
+                .await?,
             )
         }
         Method::DELETE => {
@@ -96,7 +103,7 @@ pub(super) async fn answer_leases(
             }
             let lease_id =
                 lease_id.ok_or_else(|| bad_request("give the number of a lease as ?lease="))?;
-            node.artifacts.keeps.end_lease(lease_id, requester).await;
+            node.artifacts.keeps.client_leases.end_lease(lease_id, requester).await;
             json_response(&serde_json::json!({}))
         }
         _ => Err(Problem::method("POST, DELETE")),
@@ -132,7 +139,9 @@ pub(super) async fn list_choices(
             (other, _) => return Err(unknown_parameter(other, "name, host and path")),
         }
     }
-    json_response(&with_keepalive(request.extensions(), node.artifacts.kept_choices(query)).await?)
+    json_response(
+        &with_keepalive(request.extensions(), node.artifacts.choices.kept_choices(query)).await?,
+    )
 }
 
 /// Handles `POST /api/choices`. For each named model, records that the operator wants only the files that are stored now. The model then
@@ -155,8 +164,11 @@ pub(super) async fn answer_choices(
         .collect::<Option<_>>()
         .ok_or_else(|| bad_request("write each name as huggingface:ORG/MODEL@COMMIT"))?;
     let operator = BundleOperator { host, ..BundleOperator::default() };
-    with_keepalive(&extensions, node.artifacts.mark_omitted_files(&operator, names, requester))
-        .await?;
+    with_keepalive(
+        &extensions,
+        node.artifacts.choices.mark_omitted_files(&operator, names, requester),
+    )
+    .await?;
     json_response(&serde_json::json!({}))
 }
 

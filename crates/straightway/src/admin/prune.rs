@@ -17,9 +17,11 @@ pub(super) async fn answer(
     let extensions = request.extensions().clone();
     let operator = operator_of(node, request.headers());
     let prune_request = read_json(request).await?;
-    let report =
-        with_keepalive(&extensions, node.artifacts.prune(prune_request, &operator, requester))
-            .await?;
+    let report = with_keepalive(
+        &extensions,
+        node.artifacts.pruner.prune(prune_request, &operator, requester),
+    )
+    .await?;
     if report.removed {
         let versions = report.versions.iter().filter(|version| version.remove).count();
         let token = requester.token.as_deref();

@@ -39,7 +39,7 @@ impl PublishingRoom {
     pub(super) fn of(node: &NodeState, keep_room: KeepRoom) -> Self {
         let mut room = Self::default();
         // A model can be published without a reservation.
-        if has_route(node, Route::has_own_names) || node.artifacts.has_own_versions() {
+        if has_route(node, Route::has_own_names) || node.artifacts.own_names.has_own_versions() {
             room.keeps = judge_keeps(keep_room);
         }
         if takes_uploads(node) {

@@ -232,8 +232,8 @@ impl StatsSnapshot {
         let disks = node.storage.disk_reports();
         let mut pools = node.storage.pools();
         pools.insert(1, ("feed".to_owned(), node.feed.encoder().encoder.pool_stats()));
-        let shortages = node.artifacts.keeps.shortages();
-        let keep_room = node.artifacts.keeps.room();
+        let shortages = node.artifacts.keeps.status.shortages();
+        let keep_room = node.artifacts.keeps.status.room();
         let mut snapshot = Self {
             cache: node.storage.stats(),
             cache_file: first_lost_presence(&disks),
@@ -242,9 +242,9 @@ impl StatsSnapshot {
                 keep_space: node.storage.keep_usage(),
                 free_bytes: keep_room.bytes.free,
                 publishing: PublishingRoom::of(node, keep_room),
-                losses: node.artifacts.keeps.losses(),
+                losses: node.artifacts.keeps.status.losses(),
                 short_keeps: shortages.len(),
-                oldest_check_age: node.artifacts.keeps.oldest_check_age(),
+                oldest_check_age: node.artifacts.keeps.status.oldest_check_age(),
             },
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats(),
@@ -263,12 +263,12 @@ impl StatsSnapshot {
         };
         snapshot.health = Health::evaluate(HealthInputs {
             is_draining: node.is_draining(),
-            unexpected_ledger: node.artifacts.unexpected_ledger(),
+            unexpected_ledger: node.artifacts.confirmer.unexpected_ledger(),
             disks: &snapshot.disks,
             full_data_folder: data_folder::is_full(node).then(|| node.storage.data_dir()),
             publishing: &snapshot.keeps.publishing,
             is_in_doubt: node.storage.responses().missed_purge_count().is_some()
-                || node.artifacts.keeps.is_behind(),
+                || node.artifacts.keeps.status.is_behind(),
             losses: &snapshot.keeps.losses,
             shortages: &shortages,
             error_counts: node.recent_errors.sample(&snapshot.cache, node.uptime()),

@@ -17,9 +17,9 @@ pub(super) async fn answer(
 ) -> Result<Response<AdminBody>, Problem> {
     let extensions = request.extensions().clone();
     let TagRequest { name, tag } = read_json(request).await?;
-    let name = node.artifacts.parse_required_name(&name, false)?;
+    let name = node.artifacts.finder.parse_required_name(&name, false)?;
     let mut report =
-        with_keepalive(&extensions, node.artifacts.tag(&name, &tag, requester)).await?;
+        with_keepalive(&extensions, node.artifacts.tagger.tag(&name, &tag, requester)).await?;
     // Ending the pins would give a running download the ranges of two commits.
     if node.listeners.s3.is_some() && name.kind.family() == Family::Hub && !report.tags.is_empty() {
         let folder = report.name.split_once(':').map_or("", |(_, folder)| folder);

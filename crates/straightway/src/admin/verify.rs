@@ -33,7 +33,7 @@ pub(super) async fn answer(
     let busy_error = |_| Problem::busy("too many artifacts are being verified; try again later");
     let permit = VERIFY_PERMITS.try_acquire().map_err(busy_error)?;
     let verification =
-        with_keepalive(&extensions, node.artifacts.prepare_verification(names)).await?;
+        with_keepalive(&extensions, node.artifacts.verifier.prepare_verification(names)).await?;
     let (sender, mut receiver) = mpsc::channel(1);
     boxed::spawn(async move {
         run(verification, &sender).await;

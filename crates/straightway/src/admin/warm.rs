@@ -60,7 +60,6 @@ pub(super) async fn start(
     let has_explicit_host = host.is_some();
     let mut transport = InProcessTransport {
         node: node.clone(),
-        keeps: node.artifacts.keeps.clone(),
         host: host.unwrap_or(fallback_host),
         token,
         requester,

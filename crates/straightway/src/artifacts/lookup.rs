@@ -1,8 +1,8 @@
 //! Queries the artifact [`Inventory`] of this node's cache, or of the caches of all cluster members.
 
 use http::StatusCode;
-use straightway_artifacts::commands::no_match_text;
 use straightway_artifacts::inventory::Inventory;
+use straightway_artifacts::search::no_match_text;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::probe::InventoryError;
 
@@ -17,7 +17,7 @@ pub(crate) async fn parse_name_unless_key(
     input: &str,
     is_prefix: bool,
 ) -> Result<Option<ArtifactName>, Problem> {
-    let name = node.artifacts.parse_name(input, is_prefix).map_err(Problem::from);
+    let name = node.artifacts.finder.parse_name(input, is_prefix).map_err(Problem::from);
     if matches!(name, Ok(None)) {
         return name;
     }
@@ -43,5 +43,9 @@ pub(crate) async fn with_inventory<T: Send + 'static>(
     work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
 ) -> Result<(T, Vec<MissingMember>), Problem> {
     node.proxy().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the node has no mirror"))?;
-    node.artifacts.with_inventory(work).await.map_err(|error| Problem::busy(error.to_string()))
+    node.artifacts
+        .finder
+        .with_inventory(work)
+        .await
+        .map_err(|error| Problem::busy(error.to_string()))
 }

@@ -21,7 +21,7 @@ pub(crate) async fn handle(
     authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let objects = &exchange.node().objects;
-    let _permit = exchange.node().artifacts.permit_write(&key).await?;
+    let _permit = exchange.node().artifacts.purger.permit_write(&key).await?;
     match objects.remove(&key, WriteCondition::from_headers(headers)).await {
         // Respond with 409 for a folder that still has objects. A WebDAV client would take a 404 to mean that the folder is gone (RFC 4918
         // §9.6.1).

@@ -67,10 +67,10 @@ pub(super) fn json_response(document: &serde_json::Value) -> Response<Body> {
 /// Performs a dry run of [`purge`]. Returns the names of the kept (eviction-protected) artifacts that it would remove.
 pub(crate) async fn preview(node: &NodeState, target: Purge) -> Result<KeptNames, Problem> {
     let normalized_target = normalize_purge(&target);
-    let kept_names = node.artifacts.preview_purge(target).await?;
+    let kept_names = node.artifacts.purger.preview_purge(target).await?;
     match normalized_target {
         Some(normalized_target) if kept_names.is_empty() => {
-            Ok(node.artifacts.preview_purge(normalized_target).await?)
+            Ok(node.artifacts.purger.preview_purge(normalized_target).await?)
         }
         _ => Ok(kept_names),
     }
@@ -126,7 +126,8 @@ async fn purge_exact_or_normalized(
     requester: &Requester,
 ) -> Result<(ObjectCount, KeptNames), Problem> {
     let normalized_target = normalize_purge(&target);
-    let (mut outcome, mut kept_names) = node.artifacts.purge(target.clone(), requester).await?;
+    let (mut outcome, mut kept_names) =
+        node.artifacts.purger.purge(target.clone(), requester).await?;
     // The cache has reported only the keys that it had, but a subscriber may have others. A cluster reports the entry of its log.
     if kept_names.is_split && node.cluster().is_none() && !matches!(target, Purge::Key(_)) {
         node.feed.observer().purged(&target);
@@ -135,7 +136,7 @@ async fn purge_exact_or_normalized(
         normalized_target.filter(|_| outcome.objects == 0 && outcome.complete)
     {
         let (normalized_outcome, more_kept_names) =
-            node.artifacts.purge_exactly(normalized_target, requester).await?;
+            node.artifacts.purger.purge_exactly(normalized_target, requester).await?;
         outcome = normalized_outcome;
         kept_names.merge(more_kept_names);
     }
@@ -169,7 +170,7 @@ pub(crate) async fn soft_purge(
         let detail = format!("give a key, prefix or tag of 1 to {MAX_KEY_BYTES} bytes");
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
-    node.artifacts.purge_softly(target.clone()).await?;
+    node.artifacts.purger.purge_softly(target.clone()).await?;
     let count = match node.proxy() {
         Some(_) => node.objects.count_responses(&target).await,
         None => ObjectCount::default(),

@@ -70,7 +70,7 @@ async fn store(
     let mut writer =
         exchange.node().objects.store(&key, options, WriteCondition::from_headers(headers)).await?;
     let digest = receive_body(exchange, upload, &mut writer, &announced_digests).await?;
-    let _permit = exchange.node().artifacts.permit_write(&key).await?;
+    let _permit = exchange.node().artifacts.purger.permit_write(&key).await?;
     let was_replaced = writer.finish(digest).await?;
     Ok(stored_response(was_replaced, &digest))
 }

@@ -31,7 +31,7 @@ pub(super) async fn report_new(node: &NodeState, old_routes: &Routes, report: &m
     if changed.is_empty() {
         return;
     }
-    let search = node.artifacts.with_inventory(move |inventory| {
+    let search = node.artifacts.finder.with_inventory(move |inventory| {
         let mut names = BTreeSet::new();
         for kind in inventory.kinds() {
             let of_kind: Vec<&Arc<Route>> =

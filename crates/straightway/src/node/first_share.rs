@@ -39,7 +39,7 @@ impl InitialReplication {
     pub(super) fn copy(self, node: Arc<NodeState>) -> impl Future<Output = ()> {
         node.is_copying_replicas.store(true, Ordering::Relaxed);
         async move {
-            node.artifacts.keeps.fetch_assigned_replicas().await;
+            node.artifacts.keeps.files.fetch_assigned_replicas().await;
             // Ignore errors. A leftover marker only makes the next start check the replicas again.
             drop(fs::remove_file(self.0));
             node.is_copying_replicas.store(false, Ordering::Relaxed);

@@ -211,7 +211,7 @@ impl Node {
         boxed::spawn(reloader.run(Arc::downgrade(&state), reload_requests));
         let keep_task =
             boxed::spawn(future::join(state.artifacts.clone().maintain(), first_share).map(drop));
-        state.artifacts.keeps.wait_for_first_scan().await;
+        state.artifacts.keeps.status.wait_for_first_scan().await;
         Ok(Self {
             state,
             ready,
@@ -259,7 +259,7 @@ impl Node {
         // Stopping the event feed disconnects its subscribers, which blocks for up to a second.
         drop(tokio::task::spawn_blocking(move || state.feed.stop()).await);
         self.admin_server.stop().await;
-        self.state.artifacts.write_notes().await;
+        self.state.artifacts.confirmer.write_notes().await;
         self.state.deliveries.finish(time_left()).await;
         self.state
             .storage
@@ -398,7 +398,7 @@ async fn open_artifacts(
         }));
     }
     let artifacts = Artifacts::open(ledger, link).await.map_err(ledger_failure)?;
-    if let Some(finding) = artifacts.unexpected_ledger() {
+    if let Some(finding) = artifacts.confirmer.unexpected_ledger() {
         tracing::error!("{finding}");
     }
     Ok(artifacts)

@@ -7,7 +7,6 @@ use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use straightway_artifacts::Requester;
-use straightway_artifacts::keep::Keeps;
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeptChoice, LeaseRequest, LeaseResponse,
 };
@@ -28,7 +27,6 @@ use crate::state::NodeState;
 /// Use it only on the first network thread, because origin connections belong to the thread that opened them.
 pub(crate) struct InProcessTransport {
     pub(crate) node: Arc<NodeState>,
-    pub(crate) keeps: Arc<Keeps>,
     /// The host by which clients reach the node, with its port.
     pub(crate) host: String,
     /// The node token to send to other cluster members, which require it for private paths.
@@ -131,28 +129,37 @@ impl Transport for InProcessTransport {
 impl Keeper for InProcessTransport {
     fn make(&self, request: KeepRequest) -> KeepListFuture<'_> {
         Box::pin(async move {
-            Ok(self.node.artifacts.keep(request, self.token.clone(), &self.requester).await?)
+            Ok(self
+                .node
+                .artifacts
+                .keep_maker
+                .keep(request, self.token.clone(), &self.requester)
+                .await?)
         })
     }
 
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
-        Box::pin(async move { Ok(self.keeps.release(name, lock, &self.requester).await?) })
+        Box::pin(async move {
+            Ok(self.node.artifacts.keeps.releaser.release(name, lock, &self.requester).await?)
+        })
     }
 
     fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>> {
-        Box::pin(async move { Ok(self.keeps.lease(request, &self.requester).await?) })
+        Box::pin(async move {
+            Ok(self.node.artifacts.keeps.client_leases.lease(request, &self.requester).await?)
+        })
     }
 
     fn end_lease(&self, lease_id: u64) -> BoxFuture<'_, ()> {
-        self.keeps.end_lease(lease_id, &self.requester)
+        self.node.artifacts.keeps.client_leases.end_lease(lease_id, &self.requester)
     }
 
     fn choices(&self, query: ChoiceQuery) -> BoxFuture<'_, Result<Vec<KeptChoice>, WarmError>> {
-        Box::pin(async move { Ok(self.node.artifacts.kept_choices(query).await?) })
+        Box::pin(async move { Ok(self.node.artifacts.choices.kept_choices(query).await?) })
     }
 
     fn all(&self) -> KeepListFuture<'_> {
-        Box::pin(async move { Ok(self.keeps.list()) })
+        Box::pin(async move { Ok(self.node.artifacts.keeps.status.list()) })
     }
 }
 

@@ -8,8 +8,8 @@ use super::salvage;
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember, MissingReason};
 use crate::keep::versions_of;
-use crate::ledger::DAMAGED_LEDGER;
-use crate::service::Artifacts;
+use crate::ledger::{DAMAGED_LEDGER, SiteLedger};
+use crate::search::Finder;
 
 /// Maximum number of cache scans for one artifact name. A scan is repeated if a concurrent command has changed which of the artifact's
 /// files are kept.
@@ -28,15 +28,16 @@ pub(super) struct KeptSelection {
 /// kept versions change while the cache is being scanned, the scan is repeated. Otherwise a newly kept version would be exported without
 /// its files.
 pub(super) async fn select(
-    artifacts: &Artifacts,
+    ledger: &SiteLedger,
+    finder: &Finder,
     input: &str,
     prefix: &ArtifactName,
     is_partial: bool,
 ) -> Result<(KeptSelection, Vec<MissingMember>), KeepError> {
     for _ in 0..MAX_SCANS {
-        let counts_before = kept_file_counts(&artifacts.keeps.ledger.read(), prefix);
-        let (name, mut stored_artifacts, missing_members) = scan(artifacts, input, prefix).await?;
-        let ledger = artifacts.keeps.ledger.read();
+        let counts_before = kept_file_counts(&ledger.read(), prefix);
+        let (name, mut stored_artifacts, missing_members) = scan(finder, input, prefix).await?;
+        let ledger = ledger.read();
         if kept_file_counts(&ledger, prefix) == counts_before {
             let warnings = if is_partial {
                 salvage::describe(&ledger, &mut stored_artifacts)
@@ -63,7 +64,7 @@ fn kept_file_counts(ledger: &Ledger, name: &ArtifactName) -> Vec<(ItemId, usize)
 /// Searches the caches for the repositories that the user's `input` names. Tries the exact name first. If nothing matches, tries `prefix`,
 /// the same input parsed as a prefix. Returns `(name used, all stored versions, members that did not respond)`.
 async fn scan(
-    artifacts: &Artifacts,
+    finder: &Finder,
     input: &str,
     prefix: &ArtifactName,
 ) -> Result<(ArtifactName, Vec<Artifact>, Vec<MissingMember>), KeepError> {
@@ -71,10 +72,10 @@ async fn scan(
     let mut name = exact_name.unwrap_or_else(|| prefix.clone());
     // Search all versions of the repository, because the cached tag may point to a version other than the kept one.
     let repository = ArtifactName { version: None, ..name.clone() };
-    let (mut stored_artifacts, mut missing_members) = artifacts.find(&repository).await?;
+    let (mut stored_artifacts, mut missing_members) = finder.find(&repository).await?;
     if stored_artifacts.is_empty() && prefix.is_beginning && !name.is_beginning {
         name.clone_from(prefix);
-        (stored_artifacts, missing_members) = artifacts.find(&name).await?;
+        (stored_artifacts, missing_members) = finder.find(&name).await?;
     }
     Ok((name, stored_artifacts, missing_members))
 }

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use straightway_mirrors::ArtifactName;
 
-use super::{ExportRequest, ExportSelection, check_size, select_artifacts};
+use super::{ExportRequest, ExportSelection, Exporter, check_size};
 use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::Artifact;
@@ -11,12 +11,11 @@ use crate::needs::{
     DependencyCollector, MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency,
     is_configuration, unreadable_warning,
 };
-use crate::service::Artifacts;
 
 /// Finds the dependencies of the selected models, and adds them recursively if the request has `with_needed`. Returns warnings about
 /// dependencies that are left out.
 pub(super) async fn follow_dependencies(
-    artifacts: &Artifacts,
+    exporter: &Exporter,
     reader: &ArtifactReader,
     request: &ExportRequest,
     selection: &mut ExportSelection,
@@ -35,7 +34,7 @@ pub(super) async fn follow_dependencies(
                     None
                 }
                 Some(name) if seen_names.len() <= MAX_DEPENDENCIES => {
-                    add_dependency(artifacts, request, selection, &dependency, name).await?
+                    add_dependency(exporter, request, selection, &dependency, name).await?
                 }
                 _ => Some("name it too".to_owned()),
             };
@@ -68,7 +67,7 @@ async fn read_dependencies(
 /// Adds the dependency `name` to the export if the request has `with_needed`. Returns advice for the operator if the dependency is left
 /// out.
 async fn add_dependency(
-    artifacts: &Artifacts,
+    exporter: &Exporter,
     request: &ExportRequest,
     selection: &mut ExportSelection,
     dependency: &ModelDependency,
@@ -81,7 +80,7 @@ async fn add_dependency(
         ..ExportRequest::default()
     };
     let is_required = request.with_needed && !request.partial;
-    let mut additions = match select_artifacts(artifacts, &dependency_request).await {
+    let mut additions = match exporter.select_artifacts(&dependency_request).await {
         Ok(additions) => additions,
         Err(KeepError::NotFound(_) | KeepError::Conflict(_)) => {
             let advice = if request.kept {

@@ -13,7 +13,8 @@ use crate::inventory::{Artifact, Inventory, MissingReason};
 use crate::needs::{
     DependencyCollector, MAX_CONFIGURATION_BYTES, is_adapter_config, is_configuration,
 };
-use crate::service::Artifacts;
+use crate::proxy_slot::ProxySlot;
+use crate::search::Finder;
 
 /// The base model versions that must not be pruned, each with the reason and the name of an adapter that depends on it.
 pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
@@ -26,38 +27,33 @@ pub(super) struct AdapterVersion {
     bases: Option<Vec<ArtifactName>>,
 }
 
-impl Artifacts {
-    /// Lists all stored adapter models, including those outside the names being pruned.
-    pub(super) async fn adapters(
-        &self,
-        operator: &BundleOperator,
-    ) -> Result<Vec<AdapterVersion>, KeepError> {
-        let Some(proxy) = self.keeps.proxy() else { return Ok(Vec::new()) };
-        let listing = self.with_inventory(|inventory: Inventory<'_>| {
-            let mut models = Vec::new();
-            for kind in inventory.kinds().into_iter().filter(|kind| kind.family() == Family::Hub) {
-                inventory.for_each_artifact(&ArtifactName::all(kind), |model| {
-                    models.extend(as_adapter(model));
-                })?;
-            }
-            Ok(models)
-        });
-        let (models, _) = listing.await?;
-        let reader = ArtifactReader::new(proxy, operator);
-        let mut adapters = Vec::new();
-        for model in models {
-            let bases = bases_of(&reader, &model)
-                .await
-                .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
-                .ok();
-            adapters.push(AdapterVersion {
-                id: model.item_id(),
-                name: model.versioned_name(),
-                bases,
-            });
+/// Lists all stored adapter models, including those outside the names being pruned.
+pub(super) async fn adapters(
+    proxy: &ProxySlot,
+    finder: &Finder,
+    operator: &BundleOperator,
+) -> Result<Vec<AdapterVersion>, KeepError> {
+    let Some(proxy) = proxy.get() else { return Ok(Vec::new()) };
+    let listing = finder.with_inventory(|inventory: Inventory<'_>| {
+        let mut models = Vec::new();
+        for kind in inventory.kinds().into_iter().filter(|kind| kind.family() == Family::Hub) {
+            inventory.for_each_artifact(&ArtifactName::all(kind), |model| {
+                models.extend(as_adapter(model));
+            })?;
         }
-        Ok(adapters)
+        Ok(models)
+    });
+    let (models, _) = listing.await?;
+    let reader = ArtifactReader::new(proxy, operator);
+    let mut adapters = Vec::new();
+    for model in models {
+        let bases = bases_of(&reader, &model)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
+            .ok();
+        adapters.push(AdapterVersion { id: model.item_id(), name: model.versioned_name(), bases });
     }
+    Ok(adapters)
 }
 
 /// Reduces `model` to its adapter configuration files. A file counts if it is stored, or if it was lost despite being protected from

@@ -22,12 +22,13 @@ use straightway_proxy::probe::{InventoryError, PullCoverage};
 use straightway_proxy::transfer::BundleOperator;
 use survey::PruneEvaluator;
 
-use super::names::no_match_text;
-use super::remove::{note_of, with_discards};
+use super::remove::{named_discard, note_of, with_discards};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, Inventory, RemovalPlan};
+use crate::keep::Keeps;
 use crate::ledger::{Requester, SiteLedger};
-use crate::service::Artifacts;
+use crate::proxy_slot::ProxySlot;
+use crate::search::{Finder, no_match_text};
 
 /// Maximum number of retries after a concurrent command has invalidated the prune plan.
 const MAX_RETRIES: usize = 2;
@@ -47,7 +48,19 @@ struct PruneJob {
 /// The planned removal, and a report row for every version that was considered.
 type PrunePlan = (RemovalPlan, Vec<PruneRow>);
 
-impl Artifacts {
+/// Runs `prune`.
+#[derive(Debug)]
+pub struct Pruner {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    finder: Arc<Finder>,
+}
+
+impl Pruner {
+    pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>) -> Self {
+        Self { ledger: keeps.ledger.clone(), proxy: keeps.proxy.clone(), finder: finder.clone() }
+    }
+
     /// Plans the removal of old versions. If `request.remove` is set, also removes them in a single ledger change.
     ///
     /// # Errors
@@ -82,13 +95,17 @@ impl Artifacts {
                 names.push(self.name_to_prune(input).await?);
             }
             if names.is_empty() {
-                names.extend(self.keeps.routes().kinds().into_iter().map(ArtifactName::all));
+                names.extend(self.proxy.routes().kinds().into_iter().map(ArtifactName::all));
             }
             names.retain(|name| name.kind.record_kind().is_some());
-            let members = self.keeps.cluster().map(|cluster| cluster.members()).unwrap_or_default();
+            let members =
+                self.ledger.cluster().map(|cluster| cluster.members()).unwrap_or_default();
             let has_models = names.iter().any(|name| name.kind.family() == Family::Hub);
-            let adapters =
-                if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
+            let adapters = if has_models {
+                Box::pin(bases::adapters(&self.proxy, &self.finder, operator)).await?
+            } else {
+                Vec::new()
+            };
             let pruning = Arc::new(PruneJob { request, names, ledger, as_of, members, adapters });
             for _ in 0..MAX_RETRIES {
                 match self.prune_once(&pruning, requester).await {
@@ -102,7 +119,7 @@ impl Artifacts {
 
     /// Parses a name argument of `prune`. The text is treated as a prefix only if no repository has exactly that name.
     async fn name_to_prune(&self, input: &str) -> Result<ArtifactName, KeepError> {
-        let prefix = self.parse_required_name(input, true)?;
+        let prefix = self.finder.parse_required_name(input, true)?;
         if prefix.version.is_some() {
             return Err(KeepError::Invalid(format!(
                 "{prefix} is one version; give prune the name without it, or remove that version with rm"
@@ -114,7 +131,7 @@ impl Artifacts {
         let exact_name =
             input.parse::<ArtifactName>().ok().filter(|_| !input.ends_with(['/', '-']));
         for name in exact_name.into_iter().chain([prefix.clone()]) {
-            let (matches, missing_members) = self.find(&name).await?;
+            let (matches, missing_members) = self.finder.find(&name).await?;
             if !matches.is_empty() || !missing_members.is_empty() {
                 return Ok(name);
             }
@@ -128,7 +145,7 @@ impl Artifacts {
         requester: &Requester,
     ) -> Result<PruneReport, KeepError> {
         let planner = Arc::clone(pruning);
-        let planning = self.with_inventory(move |inventory| {
+        let planning = self.finder.with_inventory(move |inventory| {
             // A member may stop responding midway, after decisions that assumed all members were reachable. Plan again if a member is
             // missing at the end.
             let first_plan = planner.plan(inventory)?;
@@ -153,7 +170,12 @@ impl Artifacts {
             for (name, references) in
                 plan.pruned_references.iter().filter(|_| !missing_ids.is_empty())
             {
-                removal.discards.push(self.named_discard(name, references, missing_ids.clone()));
+                removal.discards.push(named_discard(
+                    &self.proxy.routes(),
+                    name,
+                    references,
+                    missing_ids.clone(),
+                ));
             }
             let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
             ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;

@@ -1,21 +1,20 @@
 //! [`StemCheck`]: the result of verifying all replicas under one stem (key prefix).
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
-use straightway_proxy::keep::Replica;
 use straightway_proxy::redacted;
+use tokio::sync::Semaphore;
 
 use super::digests::{self, PartReader, ReadProgress};
-use crate::cluster::{
-    CallError, LastCheck, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall, StemReplicaReport,
-};
+use crate::cluster::{CallError, LastCheck, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall};
 use crate::error::KeepError;
-use crate::keep::members::split_into_batches;
-use crate::keep::replicas::{ReplicaListing, ReplicaSources, is_complete};
-use crate::keep::service::Keeps;
-
-/// Maximum number of slice indices in one request to a member. Keeps the request below the 64 KiB size limit.
-const MAX_PARTS_PER_CALL: usize = 1024;
+use crate::keep::calls::MemberCalls;
+use crate::keep::files::StoredFiles;
+use crate::keep::members::{MemberCaches, split_into_batches};
+use crate::keep::replicas::{ReplicaListing, ReplicaSources, Replicator, is_complete};
+use crate::keep::scrub::Scrubber;
+use crate::ledger::SiteLedger;
 
 /// The result of verifying all replicas under one stem (key prefix). Members are identified by ID.
 #[derive(Debug, Clone, Default)]
@@ -52,10 +51,26 @@ impl StemCheck {
     }
 }
 
-impl Keeps {
+/// Has the members read their replicas back, and drop the damaged ones.
+#[derive(Debug)]
+pub struct ReplicaChecker {
+    pub(in crate::keep) ledger: Arc<SiteLedger>,
+    pub(in crate::keep) members: Arc<MemberCaches>,
+    pub(in crate::keep) files: Arc<StoredFiles>,
+    pub(in crate::keep) calls: Arc<MemberCalls>,
+    pub(in crate::keep) scrubber: Arc<Scrubber>,
+    pub(in crate::keep) replicator: Option<Arc<Replicator>>,
+    /// Bounds the files that imports and repairs read back at once in a cluster.
+    pub(in crate::keep) read_back_permits: Semaphore,
+}
+
+impl ReplicaChecker {
+    /// The number of files that a cluster checks concurrently. Each has a long call at every member, and clients need calls too.
+    pub(crate) const CLUSTER_CONCURRENT_CHECKS: usize = 4;
+
     /// Asks each reachable member to read its objects under the key prefix `stem` from disk, and to drop objects with bad checksums.
     pub(crate) async fn read_back(&self, stem: &str) -> StemCheck {
-        let _permit = match self.cluster() {
+        let _permit = match self.ledger.cluster() {
             Some(_) => self.read_back_permits.acquire().await.ok(),
             None => None,
         };
@@ -65,7 +80,8 @@ impl Keeps {
     /// Like [`Self::read_back`], but does not queue behind the files of imports and repairs. The caller must bound its concurrency.
     pub(crate) async fn read_back_now(&self, stem: &str) -> StemCheck {
         let mut check = StemCheck::default();
-        self.read_back_among(&self.reachable_members(), stem, &[], &|_| (), &mut check).await;
+        self.read_back_among(&self.members.reachable_members(), stem, &[], &|_| (), &mut check)
+            .await;
         check
     }
 
@@ -78,16 +94,21 @@ impl Keeps {
         progress: &ReadProgress<'_>,
     ) -> StemCheck {
         let mut check = StemCheck::default();
-        let local_id = self.local_id();
-        let mut others = self.reachable_members();
+        let local_id = self.members.local_id();
+        let mut others = self.members.reachable_members();
         others.retain(|member| *member != local_id);
         self.read_back_among(&others, stem, &[], &|bytes| progress(bytes / 2), &mut check).await;
 
         // Hashing reads this node's disks too, so their check follows it and reads only the rest, which includes any damage.
         let progress =
             &|bytes| progress(if others.is_empty() { bytes } else { len.midpoint(bytes) });
-        let reader = PartReader { keeps: self, progress };
-        let mut census = self.list_replicas(stem).await;
+        let reader = PartReader {
+            members: &self.members,
+            calls: &self.calls,
+            replicator: self.replicator.as_ref(),
+            progress,
+        };
+        let mut census = self.files.list_replicas(stem).await;
         let mut reads = Vec::new();
         let mut sound_copies = Vec::new();
         for sources in self.local_first(&census) {
@@ -100,7 +121,7 @@ impl Keeps {
         sound_copies.sort_unstable();
         self.read_back_among(&[local_id], stem, &sound_copies, progress, &mut check).await;
         if check.damaged_members.contains(&local_id) || check.failures.contains_key(&local_id) {
-            census = self.list_replicas(stem).await;
+            census = self.files.list_replicas(stem).await;
             reads.clear();
         }
 
@@ -111,7 +132,7 @@ impl Keeps {
             .as_ref()
             .is_some_and(|replicator| census.lacks_replicas(stem, &replicator.placement()));
         let lacks_member =
-            self.cluster().is_some_and(|cluster| cluster.members().len() > census.0.len());
+            self.ledger.cluster().is_some_and(|cluster| cluster.members().len() > census.0.len());
         let mut reads = reads.into_iter();
         for sources in versions {
             let findings =
@@ -123,7 +144,7 @@ impl Keeps {
                 check.failures.entry(member).or_insert("its copy cannot be read".into());
             }
         }
-        let reachable_members = self.reachable_members();
+        let reachable_members = self.members.reachable_members();
         for member in reachable_members.iter().filter(|member| !census.0.contains_key(member)) {
             check.failures.entry(*member).or_insert("it cannot tell what it holds now".into());
         }
@@ -135,18 +156,19 @@ impl Keeps {
     #[inline(never)]
     pub fn last_checks<'a>(&'a self, stems: &'a [String]) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async move {
-            let mut members = self.reachable_members();
+            let mut members = self.members.reachable_members();
             let mut check_times_ms = Vec::new();
             for stems in split_into_batches(stems) {
                 let call_member = |member| async move {
                     (
                         member,
-                        self.call(
-                            member,
-                            MemberCall::LastChecks(stems.to_vec()),
-                            MEMBER_CALL_TIMEOUT,
-                        )
-                        .await,
+                        self.calls
+                            .call(
+                                member,
+                                MemberCall::LastChecks(stems.to_vec()),
+                                MEMBER_CALL_TIMEOUT,
+                            )
+                            .await,
                     )
                 };
                 let mut oldest = vec![LastCheck::Absent; stems.len()];
@@ -172,7 +194,7 @@ impl Keeps {
     fn local_first<'a>(&self, census: &'a ReplicaListing) -> Vec<ReplicaSources<'a>> {
         let mut versions = census.versions();
         for sources in &mut versions {
-            sources.sort_by_key(|(member, _)| *member != self.local_id());
+            sources.sort_by_key(|(member, _)| *member != self.members.local_id());
         }
         versions
     }
@@ -212,9 +234,9 @@ impl Keeps {
         let mut bytes = 0;
         let mut damaged_count = 0;
         loop {
-            let report = if member != self.local_id() || sound_copies.is_empty() {
+            let report = if member != self.members.local_id() || sound_copies.is_empty() {
                 let call = MemberCall::ReadBack { stem: stem.to_owned(), from: cursor };
-                match self.call(member, call, MEMBER_CALL_TIMEOUT).await? {
+                match self.calls.call(member, call, MEMBER_CALL_TIMEOUT).await? {
                     MemberAnswer::ReadBack(report) => report,
                     _ => return Err("it has answered another call".into()),
                 }
@@ -232,33 +254,6 @@ impl Keeps {
         }
     }
 
-    /// Lists the replicas that this node and the reachable members have under the key prefix `stem`.
-    pub(in crate::keep) async fn list_replicas(&self, stem: &str) -> ReplicaListing {
-        let stems = [stem.to_owned()];
-        if let Some(replicas) = &self.replicator {
-            return replicas
-                .list_replicas(&mut replicas.other_members(), &stems)
-                .await
-                .pop()
-                .unwrap_or_default();
-        }
-        let responses = &self.responses;
-        let holding = |replicas| {
-            (
-                self.local_id(),
-                StemReplicaReport {
-                    duties: Vec::new(),
-                    is_kept: responses.is_kept(stem),
-                    replicas,
-                    is_importing: Some(self.members.is_importing(stem)),
-                },
-            )
-        };
-        ReplicaListing(
-            responses.replicas(&stems).await.into_iter().flatten().map(holding).collect(),
-        )
-    }
-
     /// Asks each member in `corrupt_parts` to drop its corrupt slices. Ignores failures, because the next check finds those slices again.
     async fn drop_corrupt_parts(
         &self,
@@ -272,20 +267,7 @@ impl Keeps {
                 member,
                 "a stored file has its checksums but not its digest, and is dropped; check the memory of that machine"
             );
-            self.drop_parts_at(member, replica, parts).await;
-        }
-    }
-
-    /// Asks `member` to remove the slices `parts` from its replica. Ignores errors.
-    pub(in crate::keep) async fn drop_parts_at(
-        &self,
-        member: u64,
-        replica: &Replica,
-        parts: &[u64],
-    ) {
-        for parts in parts.chunks(MAX_PARTS_PER_CALL) {
-            let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
-            drop(self.call(member, call, MEMBER_CALL_TIMEOUT).await);
+            self.calls.drop_parts_at(member, replica, parts).await;
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A body's slices may be spread over several members. This node therefore hashes one copy of each slice in order, preferring local copies.
 //! The remaining copies are compared by fingerprint, without being transferred.
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -11,9 +12,10 @@ use straightway_mirrors::{Digest, Hasher};
 use straightway_proxy::keep::{Replica, ReplicaSource as _};
 
 use crate::cluster::{CallError, Fingerprint, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall};
+use crate::keep::calls::MemberCalls;
 use crate::keep::fingerprint::PartHasher;
-use crate::keep::replicas::{ReplicaSources, is_complete};
-use crate::keep::service::Keeps;
+use crate::keep::members::MemberCaches;
+use crate::keep::replicas::{ReplicaSources, Replicator, is_complete};
 
 /// The slowest expected hashing speed of a member, in bytes per second. Used to compute request timeouts.
 const MIN_HASH_BYTES_PER_SEC: u64 = 4 << 20;
@@ -22,7 +24,9 @@ const MIN_HASH_BYTES_PER_SEC: u64 = 4 << 20;
 pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 
 pub(super) struct PartReader<'a> {
-    pub(super) keeps: &'a Keeps,
+    pub(super) members: &'a MemberCaches,
+    pub(super) calls: &'a MemberCalls,
+    pub(super) replicator: Option<&'a Arc<Replicator>>,
     pub(super) progress: &'a ReadProgress<'a>,
 }
 
@@ -133,13 +137,12 @@ impl PartReader<'_> {
         for part in first_replica.parts() {
             let &(member, replica) = holders(part).next().ok_or(first_member)?;
             let object = replica.object(part);
-            let replicator =
-                self.keeps.replicator.as_ref().filter(|_| member != self.keeps.local_id());
+            let replicator = self.replicator.filter(|_| member != self.members.local_id());
             let bytes = if let Some(replicator) = replicator {
                 replicator.pull(member, object).await.ok_or(member)?.1
             } else {
                 let (copy_id, bytes) =
-                    self.keeps.storage().open_to_verify(object).await.ok_or(member)?;
+                    self.members.storage.open_to_verify(object).await.ok_or(member)?;
                 // A failed read of an empty body looks like a complete one.
                 local_copies.extend((replica.len > 0).then_some(copy_id));
                 bytes
@@ -203,7 +206,7 @@ impl PartReader<'_> {
             let timeout =
                 MEMBER_CALL_TIMEOUT + Duration::from_secs(expected.len / MIN_HASH_BYTES_PER_SEC);
             match self
-                .keeps
+                .calls
                 .call(member, MemberCall::Fingerprint(replica.object(part)), timeout)
                 .await?
             {

@@ -1,5 +1,7 @@
 //! Scans the kept files that this node is responsible for, to find those that no member has any more, or that clients do not get.
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,12 +13,13 @@ use tokio::time::Instant;
 
 use crate::cluster::LedgerSyncState;
 use crate::fault::KeepFault;
-use crate::keep::members::MAX_CONCURRENT_READS;
-use crate::keep::service::Keeps;
+use crate::keep::files::StoredFiles;
+use crate::keep::members::{MAX_CONCURRENT_READS, MemberCaches};
 use crate::keep::stored::{StoredStem, locate_file, stored_stems};
-use crate::keep::trial::{ClientTrials, TrialFailure};
+use crate::keep::trial::{ClientTrials, KeptView, TrialFailure};
 use crate::keep::views::HeldItem;
-use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
+use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester, SiteLedger};
+use crate::proxy_slot::ProxySlot;
 
 /// The time after which a scan reports what it has found so far, and may pause.
 const STEP_TIME: Duration = Duration::from_secs(2);
@@ -85,134 +88,156 @@ pub(super) fn with_affected_versions(ledger: &Ledger, mut edited: ItemSelection)
     edited
 }
 
-/// Takes the next step of `scan`. Returns `None` if this member is out of date, or its disk is stalled.
-pub(super) async fn scan_for_damage(
-    keeps: &Keeps,
-    scan: &LossScan,
-) -> Result<Option<ScanStep>, StoreError> {
-    let LossScan { items, to_try, after, .. } = scan;
-    let started_at = Instant::now();
-    let is_in_doubt = keeps.responses.missed_purge_count().is_some() || keeps.is_behind();
-    if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
-        return Ok(None);
-    }
-    let routes = keeps.routes();
-    let mut step = ScanStep::default();
-    let mut new_tags = NewTags::new();
-    let mut next_item = keeps.next_held_item(items, after.as_ref());
-    let mut trials = ClientTrials::default();
-    while let Some(item) = next_item {
-        let mut damage = damage_of(keeps, &routes, &item, &mut new_tags).await?;
-        next_item = keeps.next_held_item(items, Some(&item.id));
-        let has_losses = !damage.lost_files.is_empty() || !damage.unrouted_files.is_empty();
-        // Only a version has a record that can stand in for a lost response.
-        let may_be_served = damage.lost_files.is_empty() || item.id.repository().is_some();
-        if may_be_served
-            && *item.name != *DAMAGED_LEDGER
-            && (has_losses || to_try.contains(&item.id))
-        {
-            let lost_keys: Vec<_> =
-                damage.lost_files.iter().map(|(file, _)| file.key.to_string()).collect();
-            match trials.run(keeps, &item.id, &lost_keys).await {
-                Ok(()) => damage.is_complete = damage.unrouted_files.is_empty(),
-                Err(TrialFailure::Fault(fault)) => damage.fault = Some(fault),
-                Err(TrialFailure::Unknown) => return Ok(None),
-            }
-        }
-        if has_losses || damage.fault.is_some() {
-            step.damaged.insert(item.id.clone(), damage);
-        }
-        if next_item.is_some() && started_at.elapsed() >= STEP_TIME {
-            step.last = Some(item.id);
-            break;
-        }
-    }
-    record_tags(keeps, new_tags).await;
-    Ok(Some(step))
+/// Finds the damage of kept items, and records the purge tags of their files.
+#[derive(Debug)]
+pub(in crate::keep) struct LossScanner {
+    pub(in crate::keep) ledger: Arc<SiteLedger>,
+    pub(in crate::keep) proxy: ProxySlot,
+    pub(in crate::keep) members: Arc<MemberCaches>,
+    pub(in crate::keep) files: Arc<StoredFiles>,
+    pub(in crate::keep) view: Arc<KeptView>,
 }
 
-async fn damage_of(
-    keeps: &Keeps,
-    routes: &Routes,
-    item: &HeldItem,
-    new_tags: &mut NewTags,
-) -> Result<ItemDamage, StoreError> {
-    if *item.name == *DAMAGED_LEDGER {
-        return Ok(ItemDamage {
-            name: item.name.clone(),
-            unrouted_files: item.files.clone(),
-            ..ItemDamage::default()
-        });
-    }
-    let mut lost_stems = Vec::new();
-    let mut unrouted_files = Vec::new();
-    let is_unrouted = |file: &&File| {
-        !file.url.is_empty() && keeps.owns(&file.key) && locate_file(routes, file).is_none()
-    };
-    let responses = &keeps.responses;
-    for files in item.files.chunks(MAX_CONCURRENT_READS) {
-        unrouted_files.extend(files.iter().filter(is_unrouted).cloned());
-        let parts: Vec<_> = files
-            .iter()
-            .flat_map(stored_stems)
-            .filter(|stored_stem| keeps.owns(stored_stem.stem))
-            .collect();
-        let contents =
-            join_all(parts.iter().map(|stored_stem| responses.summarize_stem(stored_stem.stem)))
-                .await;
-        for (stored_stem, content) in parts.into_iter().zip(contents) {
-            let content = content?;
-            let file = stored_stem.file;
-            if !stored_stem.is_stored_in(&content) {
-                lost_stems.push(stored_stem);
-            } else if !stored_stem.is_blob
-                && !content
-                    .tags
-                    .iter()
-                    .map(String::as_str)
-                    .eq(file.purge_tags.iter().map(|tag| &**tag))
+impl LossScanner {
+    /// Takes the next step of `scan`. Returns `None` if this member is out of date, or its disk is stalled.
+    pub(super) async fn scan_for_damage(
+        &self,
+        scan: &LossScan,
+    ) -> Result<Option<ScanStep>, StoreError> {
+        let LossScan { items, to_try, after, .. } = scan;
+        let started_at = Instant::now();
+        let is_in_doubt =
+            self.ledger.responses.missed_purge_count().is_some() || self.ledger.is_behind();
+        if self.ledger.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
+            return Ok(None);
+        }
+        let routes = self.proxy.routes();
+        let mut step = ScanStep::default();
+        let mut new_tags = NewTags::new();
+        let mut next_item = next_held_item(&self.ledger, items, after.as_ref());
+        let mut trials = ClientTrials::default();
+        while let Some(item) = next_item {
+            let mut damage = self.damage_of(&routes, &item, &mut new_tags).await?;
+            next_item = next_held_item(&self.ledger, items, Some(&item.id));
+            let has_losses = !damage.lost_files.is_empty() || !damage.unrouted_files.is_empty();
+            // Only a version has a record that can stand in for a lost response.
+            let may_be_served = damage.lost_files.is_empty() || item.id.repository().is_some();
+            if may_be_served
+                && *item.name != *DAMAGED_LEDGER
+                && (has_losses || to_try.contains(&item.id))
             {
-                new_tags
-                    .insert(file.key.clone(), content.tags.into_iter().map(Text::from).collect());
+                let lost_keys: Vec<_> =
+                    damage.lost_files.iter().map(|(file, _)| file.key.to_string()).collect();
+                match trials.run(&self.view, &item.id, &lost_keys).await {
+                    Ok(()) => damage.is_complete = damage.unrouted_files.is_empty(),
+                    Err(TrialFailure::Fault(fault)) => damage.fault = Some(fault),
+                    Err(TrialFailure::Unknown) => return Ok(None),
+                }
+            }
+            if has_losses || damage.fault.is_some() {
+                step.damaged.insert(item.id.clone(), damage);
+            }
+            if next_item.is_some() && started_at.elapsed() >= STEP_TIME {
+                step.last = Some(item.id);
+                break;
             }
         }
-        tokio::task::consume_budget().await;
+        self.record_tags(new_tags).await;
+        Ok(Some(step))
     }
-    if keeps.cluster().is_some() {
-        lost_stems = keeps.lost_everywhere(lost_stems).await;
-    }
-    Ok(ItemDamage {
-        name: item.name.clone(),
-        lost_files: lost_stems
-            .into_iter()
-            .map(|stored_stem| (stored_stem.file.clone(), stored_stem.is_blob))
-            .collect(),
-        unrouted_files,
-        ..ItemDamage::default()
-    })
-}
 
-/// Records the purge tags of kept files in the ledger, so that a purge by tag finds a file even while its disk or member is offline.
-async fn record_tags(keeps: &Keeps, tags: NewTags) {
-    if tags.is_empty() || keeps.ledger.sync_state() != LedgerSyncState::Current {
-        return;
-    }
-    let action = Action::Commit(None, Command::Retag(tags));
-    if let Err(error) = keeps.ledger.commit(Requester::default().stamp(now_ms()), action).await {
-        tracing::debug!(%error, "the ledger does not know the tags of some kept files yet");
-    }
-}
-
-pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
-    let mut next_item = keeps.next_held_item(&ItemSelection::All, None);
-    while let Some(item) = next_item {
-        let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
-        for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
-            if !keeps.members.is_importing(stem) {
-                keeps.responses.drop_replaced_slices(stem, || false).await;
+    async fn damage_of(
+        &self,
+        routes: &Routes,
+        item: &HeldItem,
+        new_tags: &mut NewTags,
+    ) -> Result<ItemDamage, StoreError> {
+        if *item.name == *DAMAGED_LEDGER {
+            return Ok(ItemDamage {
+                name: item.name.clone(),
+                unrouted_files: item.files.clone(),
+                ..ItemDamage::default()
+            });
+        }
+        let mut lost_stems = Vec::new();
+        let mut unrouted_files = Vec::new();
+        let is_unrouted = |file: &&File| {
+            !file.url.is_empty()
+                && self.members.owns(&file.key)
+                && locate_file(routes, file).is_none()
+        };
+        let responses = &self.ledger.responses;
+        for files in item.files.chunks(MAX_CONCURRENT_READS) {
+            unrouted_files.extend(files.iter().filter(is_unrouted).cloned());
+            let parts: Vec<_> = files
+                .iter()
+                .flat_map(stored_stems)
+                .filter(|stored_stem| self.members.owns(stored_stem.stem))
+                .collect();
+            let contents = join_all(
+                parts.iter().map(|stored_stem| responses.summarize_stem(stored_stem.stem)),
+            )
+            .await;
+            for (stored_stem, content) in parts.into_iter().zip(contents) {
+                let content = content?;
+                let file = stored_stem.file;
+                if !stored_stem.is_stored_in(&content) {
+                    lost_stems.push(stored_stem);
+                } else if !stored_stem.is_blob
+                    && !content
+                        .tags
+                        .iter()
+                        .map(String::as_str)
+                        .eq(file.purge_tags.iter().map(|tag| &**tag))
+                {
+                    new_tags.insert(
+                        file.key.clone(),
+                        content.tags.into_iter().map(Text::from).collect(),
+                    );
+                }
             }
             tokio::task::consume_budget().await;
         }
-        next_item = keeps.next_held_item(&ItemSelection::All, Some(&item.id));
+        if self.ledger.cluster().is_some() {
+            lost_stems = self.files.lost_everywhere(lost_stems).await;
+        }
+        Ok(ItemDamage {
+            name: item.name.clone(),
+            lost_files: lost_stems
+                .into_iter()
+                .map(|stored_stem| (stored_stem.file.clone(), stored_stem.is_blob))
+                .collect(),
+            unrouted_files,
+            ..ItemDamage::default()
+        })
     }
+
+    /// Records the purge tags of kept files in the ledger, so that a purge by tag finds a file even while its disk or member is offline.
+    async fn record_tags(&self, tags: NewTags) {
+        if tags.is_empty() || self.ledger.sync_state() != LedgerSyncState::Current {
+            return;
+        }
+        let action = Action::Commit(None, Command::Retag(tags));
+        if let Err(error) = self.ledger.commit(Requester::default().stamp(now_ms()), action).await {
+            tracing::debug!(%error, "the ledger does not know the tags of some kept files yet");
+        }
+    }
+}
+
+/// Returns the next eviction-protected version or path in `selection` after the ID `previous_id`, or the first one if `previous_id` is
+/// `None`.
+pub(super) fn next_held_item(
+    ledger: &SiteLedger,
+    selection: &ItemSelection,
+    previous_id: Option<&ItemId>,
+) -> Option<HeldItem> {
+    HeldItem::next_after(&ledger.read(), selection, previous_id)
+}
+
+/// Iterates over the stems (key prefixes) of all kept files, locking the ledger for one item at a time. May yield duplicates.
+pub(super) fn held_stems(ledger: &SiteLedger) -> impl Iterator<Item = Text> {
+    let selection = ItemSelection::All;
+    let first = next_held_item(ledger, &selection, None);
+    let items = successors(first, move |item| next_held_item(ledger, &selection, Some(&item.id)));
+    items.flat_map(|item| item.files).flat_map(|file| [file.blob, Some(file.key)]).flatten()
 }

@@ -155,36 +155,36 @@ impl Node {
     }
 
     pub(crate) async fn verify(&self, name: String) -> CommandResult<VerifyReport> {
-        let verification = self.artifacts.prepare_verification(vec![name]).await?;
+        let verification = self.artifacts.verifier.prepare_verification(vec![name]).await?;
         Ok(verification.run(&VerifyProgress::default()).await?)
     }
 
     pub(crate) async fn prune(&self, request: PruneRequest) -> CommandResult<PruneReport> {
-        Ok(self.artifacts.prune(request, &OPERATOR, &REQUESTER).await?)
+        Ok(self.artifacts.pruner.prune(request, &OPERATOR, &REQUESTER).await?)
     }
 
     pub(crate) async fn confirm(&self) -> CommandResult<()> {
-        self.artifacts.confirm().await?;
+        self.artifacts.confirmer.confirm().await?;
         Ok(())
     }
 
     async fn tag(&self, version: Version, tag: Tag) -> CommandResult<()> {
-        let name = self.artifacts.parse_required_name(&version.name(), false)?;
+        let name = self.artifacts.finder.parse_required_name(&version.name(), false)?;
         let report =
-            self.artifacts.tag(&name, version.repository.tag_name(tag), &REQUESTER).await?;
+            self.artifacts.tagger.tag(&name, version.repository.tag_name(tag), &REQUESTER).await?;
         *self.printed_tags.lock() = report.tags;
         Ok(())
     }
 
     async fn release(&self, name: &str) -> CommandResult<()> {
-        let released = self.artifacts.keeps.release(name, None, &REQUESTER).await?;
+        let released = self.artifacts.keeps.releaser.release(name, None, &REQUESTER).await?;
         *self.printed_tags.lock() = released.tags;
         Ok(())
     }
 
     /// The first half of `cluster remove`.
     pub(crate) async fn drain(&self, member: u64) -> CommandResult<()> {
-        Ok(self.artifacts.keeps.drain(member).await?)
+        Ok(self.artifacts.keeps.files.drain(member).await?)
     }
 
     /// An import without `--keep`.
@@ -215,8 +215,11 @@ impl Node {
         source: Option<Arc<dyn BlobSource>>,
         request: ImportRequest<'static>,
     ) -> CommandResult<Vec<KeepSummary>> {
-        let (report, kept) =
-            self.artifacts.import_from(&self.proxy, request, arriving(chunks), source).await?;
+        let (report, kept) = self
+            .artifacts
+            .importer
+            .import_from(&self.proxy, request, arriving(chunks), source)
+            .await?;
         *self.printed_tags.lock() = report.tags;
         Ok(kept.keeps)
     }
@@ -291,7 +294,8 @@ impl Node {
     pub(crate) async fn remove(&self, name: &str) -> CommandResult<()> {
         let removal = self
             .artifacts
-            .remove(&self.artifacts.parse_required_name(name, false)?, false, &REQUESTER)
+            .remover
+            .remove(&self.artifacts.finder.parse_required_name(name, false)?, false, &REQUESTER)
             .await?;
         *self.printed_tags.lock() = removal.kept.tags;
         match removal.missing_members.first() {
@@ -303,16 +307,16 @@ impl Node {
 
     /// `purge --prefix` with the beginning of a name.
     pub(crate) async fn purge_names(&self, beginning: &str) -> CommandResult<()> {
-        let name = self.artifacts.parse_required_name(beginning, true)?;
-        Ok(self.artifacts.remove(&name, false, &REQUESTER).await.map(drop)?)
+        let name = self.artifacts.finder.parse_required_name(beginning, true)?;
+        Ok(self.artifacts.remover.remove(&name, false, &REQUESTER).await.map(drop)?)
     }
 
     pub(crate) async fn purge_softly(&self, what: Purge) -> CommandResult<()> {
-        Ok(self.artifacts.purge_softly(what).await?)
+        Ok(self.artifacts.purger.purge_softly(what).await?)
     }
 
     pub(crate) async fn purge(&self, what: Purge) -> CommandResult<()> {
-        let (_, kept) = self.artifacts.purge(what, &REQUESTER).await?;
+        let (_, kept) = self.artifacts.purger.purge(what, &REQUESTER).await?;
         *self.printed_tags.lock() = kept.tags;
         Ok(())
     }
@@ -372,7 +376,7 @@ impl Node {
         let way = self.transfers.lock().way;
         request.verify |= way.verifies_exports;
         let tasks = if way.medium == Medium::Pipe { 1 } else { 3 };
-        let bundle = self.artifacts.export(&self.proxy, &OPERATOR, request).await?.bundle;
+        let bundle = self.artifacts.exporter.export(&self.proxy, &OPERATOR, request).await?.bundle;
         let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
         let versions =
             bundle.records().iter().filter_map(|record| Version::named(&record.name())).collect();
@@ -478,26 +482,32 @@ impl Transport for Node {
 
 impl Keeper for Node {
     fn make(&self, request: KeepRequest) -> KeepListFuture<'_> {
-        Box::pin(async move { Ok(self.artifacts.keep(request, None, &REQUESTER).await?) })
+        Box::pin(
+            async move { Ok(self.artifacts.keep_maker.keep(request, None, &REQUESTER).await?) },
+        )
     }
 
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
-        Box::pin(async move { Ok(self.artifacts.keeps.release(name, lock, &REQUESTER).await?) })
+        Box::pin(
+            async move { Ok(self.artifacts.keeps.releaser.release(name, lock, &REQUESTER).await?) },
+        )
     }
 
     fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>> {
-        Box::pin(async move { Ok(self.artifacts.keeps.lease(request, &REQUESTER).await?) })
+        Box::pin(
+            async move { Ok(self.artifacts.keeps.client_leases.lease(request, &REQUESTER).await?) },
+        )
     }
 
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
-        Box::pin(self.artifacts.keeps.end_lease(lease, &REQUESTER))
+        Box::pin(self.artifacts.keeps.client_leases.end_lease(lease, &REQUESTER))
     }
 
     fn choices(&self, query: ChoiceQuery) -> BoxFuture<'_, Result<Vec<KeptChoice>, WarmError>> {
-        Box::pin(async move { Ok(self.artifacts.kept_choices(query).await?) })
+        Box::pin(async move { Ok(self.artifacts.choices.kept_choices(query).await?) })
     }
 
     fn all(&self) -> KeepListFuture<'_> {
-        Box::pin(async move { Ok(self.artifacts.keeps.list()) })
+        Box::pin(async move { Ok(self.artifacts.keeps.status.list()) })
     }
 }

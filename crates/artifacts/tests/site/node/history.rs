@@ -8,11 +8,11 @@ impl Node {
     pub(crate) async fn history(&self, name: String) -> ChangeList {
         let request =
             HistoryRequest { name, is_exact: false, limit: usize::MAX, shows_clients: true };
-        self.artifacts.history(request).await.expect("a history")
+        self.artifacts.history.history(request).await.expect("a history")
     }
 
     pub(crate) fn held_versions(&self) -> Vec<Version> {
-        let keeps = self.artifacts.keeps.list().keeps;
+        let keeps = self.artifacts.keeps.status.list().keeps;
         keeps.iter().filter_map(|keep| Version::named(&keep.name)).collect()
     }
 }

@@ -13,6 +13,7 @@ impl Node {
         let operator = BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() };
         let names = vec![version.name().parse().expect("a name")];
         self.artifacts
+            .choices
             .mark_omitted_files(&operator, names, &Requester::default())
             .await
             .expect("a choice");
@@ -22,7 +23,7 @@ impl Node {
     pub(crate) async fn remove_long_ago(&self, version: Version) {
         let requester = Requester { token: Some("x".repeat(4 << 20).into()), client: None };
         let name = version.name().parse().expect("a name");
-        self.artifacts.remove(&name, false, &requester).await.expect("a removal");
+        self.artifacts.remover.remove(&name, false, &requester).await.expect("a removal");
     }
 
     /// The last step of `warm --keep` for the default tag, which leads to `version`.
@@ -36,6 +37,6 @@ impl Node {
         let keep = json!({ "name": version.name(), "typed_name": repository.name(), "forever": true, "files": files });
         let request = serde_json::from_value(json!({ "host": NODE_HOST, "keeps": [keep] }))
             .expect("a request");
-        self.artifacts.keep(request, None, &Requester::default()).await.expect("a keep");
+        self.artifacts.keep_maker.keep(request, None, &Requester::default()).await.expect("a keep");
     }
 }

@@ -130,8 +130,9 @@ impl Node {
         repository: Repository,
     ) -> Result<BTreeMap<Version, ListedVersion>, String> {
         let name = repository.name().parse().expect("a name");
-        let kept = self.artifacts.keeps.versions();
-        let (found, _) = self.artifacts.find(&name).await.map_err(|error| error.to_string())?;
+        let kept = self.artifacts.keeps.status.versions();
+        let (found, _) =
+            self.artifacts.finder.find(&name).await.map_err(|error| error.to_string())?;
         let rows = found.iter().filter_map(|artifact| {
             let is_this =
                 |version: &Version| artifact.revision.as_deref() == Some(version.revision());
@@ -148,7 +149,7 @@ impl Node {
     /// Whether a scan of the inventory, which begins with `pause`, ends in time and with the answers of all members.
     pub(crate) async fn scans_all(&self, pause: impl FnOnce() + Send + 'static) -> bool {
         let name = Repository::Model.name().parse().expect("a name");
-        let scan = self.artifacts.with_inventory(move |inventory| {
+        let scan = self.artifacts.finder.with_inventory(move |inventory| {
             pause();
             inventory.for_each_artifact(&name, drop)
         });
@@ -163,10 +164,10 @@ impl Node {
     }
 
     pub(crate) fn health(&self) -> KeepHealth {
-        let keeps = &self.artifacts.keeps;
+        let keeps = &self.artifacts.keeps.status;
         let shortages = keeps.shortages().into_iter();
         KeepHealth {
-            misses_ledger: self.artifacts.unexpected_ledger().is_some(),
+            misses_ledger: self.artifacts.confirmer.unexpected_ledger().is_some(),
             losses: keeps.losses().iter().filter_map(|loss| Version::named(&loss.name)).collect(),
             shortages: shortages
                 .filter_map(|(name, shortage)| Some((Version::named(&name)?, shortage.lacks_room)))
@@ -175,7 +176,7 @@ impl Node {
     }
 
     pub(crate) fn oldest_check(&self) -> Duration {
-        self.artifacts.keeps.oldest_check_age()
+        self.artifacts.keeps.status.oldest_check_age()
     }
 
     /// The damaged objects that it has found since its start.

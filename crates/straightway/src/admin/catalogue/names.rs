@@ -69,7 +69,7 @@ pub(in crate::admin) async fn answer(
     let mut row_cache = timeout(QUEUE_TIMEOUT, node.catalogue_rows.lock())
         .await
         .map_err(|_| Problem::busy("too many requests wait for the catalogue; try again"))?;
-    let kept_versions = node.artifacts.keeps.versions();
+    let kept_versions = node.artifacts.keeps.status.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();

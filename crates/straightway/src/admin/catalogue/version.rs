@@ -52,12 +52,12 @@ pub(in crate::admin) async fn answer(
         }
     }
     let url = url_for(node, &host)?;
-    let name = node.artifacts.parse_required_name(&raw_name, false)?;
-    let (mut artifacts, _) = node.artifacts.find(&name).await?;
+    let name = node.artifacts.finder.parse_required_name(&raw_name, false)?;
+    let (mut artifacts, _) = node.artifacts.finder.find(&name).await?;
     artifacts.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
     let artifact = artifacts.pop().ok_or_else(|| no_match_error(&name))?;
     let mut details = VersionDetails {
-        holds: node.artifacts.keeps.versions().hold_summaries(&artifact),
+        holds: node.artifacts.keeps.status.versions().hold_summaries(&artifact),
         mirror: url
             .and_then(|url| ListedMirror::from_route(&artifact.route.settings, &node.tokens, &url)),
         card: None,

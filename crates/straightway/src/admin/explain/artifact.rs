@@ -20,7 +20,7 @@ pub(super) async fn examine(
     node: &NodeState,
     name: &ArtifactName,
 ) -> Result<ArtifactDiagnosis, Problem> {
-    let (mut artifacts, _) = node.artifacts.find(name).await?;
+    let (mut artifacts, _) = node.artifacts.finder.find(name).await?;
     let artifact = artifacts.pop().ok_or_else(|| no_match_error(name))?;
     let file = artifact.files.iter().max_by_key(|file| {
         (

@@ -190,7 +190,7 @@ async fn stored_versions(
     let name = ArtifactName { kind: bucket.preset, repository, version: None, is_beginning: true };
     let root = bucket.route.root();
     let prefix = prefix.to_owned();
-    let listing = bucket.exchange.node().artifacts.with_inventory(move |inventory| {
+    let listing = bucket.exchange.node().artifacts.finder.with_inventory(move |inventory| {
         let mut versions = Vec::new();
         inventory.for_each_artifact(&name, |artifact| {
             if artifact.route.root() == root {

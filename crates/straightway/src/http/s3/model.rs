@@ -176,7 +176,7 @@ async fn apply_site_date(
     commit: &mut Commit,
 ) -> bool {
     let artifacts = &bucket.exchange.node().artifacts;
-    let since_ms = artifacts.current_since_ms(&bucket.route, repository, &commit.id, tag);
+    let since_ms = artifacts.dates.current_since_ms(&bucket.route, repository, &commit.id, tag);
     let Some(Ok(seconds)) = since_ms.map(|ms| u32::try_from(ms / 1000 + 1)) else { return false };
     let wait = Duration::from_secs(seconds.into()).saturating_sub(Duration::from_millis(now_ms()));
     if wait > MAX_DATE_WAIT {

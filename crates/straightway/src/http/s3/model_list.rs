@@ -231,7 +231,7 @@ impl<'a, 'p> ModelLister<'a, 'p> {
             version: Some(self.model.commit.id.clone()),
             is_beginning: false,
         };
-        let scan = self.bucket.exchange.node().artifacts.with_inventory(move |inventory| {
+        let scan = self.bucket.exchange.node().artifacts.finder.with_inventory(move |inventory| {
             let mut paths = HashSet::new();
             inventory.for_each_artifact(&name, |artifact| {
                 let stored = artifact.files.into_iter().filter(|file| file.missing.is_none());

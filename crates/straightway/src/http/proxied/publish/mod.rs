@@ -55,7 +55,7 @@ pub(super) fn checks_writes(node: &NodeState, route: &Route, parts: &Parts) -> b
         || !parts.method.is_safe()
             && takes_forms(route)
             && is_multipart(parts)
-            && node.artifacts.may_have_own_names_at(route)
+            && node.artifacts.own_names.may_have_own_names_at(route)
 }
 
 /// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.

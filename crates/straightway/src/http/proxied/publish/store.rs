@@ -57,7 +57,8 @@ pub(super) async fn publish(
             purpose: ImportPurpose::Publish,
             is_dry_run: false,
         };
-        let outcome = node.artifacts.import(&proxy, request, bundle_of(package, archive)?).await;
+        let outcome =
+            node.artifacts.importer.import(&proxy, request, bundle_of(package, archive)?).await;
         match &outcome {
             Ok((report, _)) => tracing::info!(name, bytes = report.bytes, "published"),
             Err(error) => tracing::warn!(name, %error, "an upload has failed"),

@@ -1,20 +1,67 @@
 //! Parses the artifact names given to commands, and finds the matching stored artifacts.
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use straightway_mirrors::{ArtifactName, NameError, is_commit};
+use straightway_proxy::probe::InventoryError;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
+use super::scanner::{InventoryScanner, MAX_CONCURRENT_SCANS};
 use crate::error::KeepError;
-use crate::inventory::{AliasSearch, Artifact, MissingMember};
-use crate::service::Artifacts;
+use crate::inventory::{AliasSearch, Artifact, Inventory, MissingMember};
+use crate::keep::Keeps;
+use crate::ledger::{SiteLedger, time_allowance};
+use crate::proxy_slot::ProxySlot;
 
+/// Timeout for an operator's inventory scan, including the wait for earlier scans.
+const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
 /// The allowed number of hex digits in an abbreviated commit or digest. The minimum follows git.
 const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..64;
 
 /// The artifacts that a name selects, and the members that have not answered.
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
-impl Artifacts {
+/// Finds stored artifacts for operators. It changes nothing.
+#[derive(Debug)]
+pub struct Finder {
+    ledger: Arc<SiteLedger>,
+    proxy: ProxySlot,
+    scanner: Arc<InventoryScanner>,
+    permits: Arc<Semaphore>,
+}
+
+impl Finder {
+    pub(crate) fn new(keeps: &Keeps, scanner: &Arc<InventoryScanner>) -> Self {
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            scanner: scanner.clone(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+        }
+    }
+
+    /// Runs `work` with an [`Inventory`] on a blocking thread. Returns the result, and the members that did not respond.
+    ///
+    /// # Errors
+    /// A cache cannot be read in time, or the node has no routes.
+    ///
+    /// # Cancel safety
+    /// The work goes on if the future is dropped.
+    pub async fn with_inventory<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
+    ) -> Result<(T, Vec<MissingMember>), InventoryError> {
+        let timeout_message =
+            "reading the stored lists takes too long; give a longer name, or check the disk";
+        let limit = OPERATOR_TIMEOUT + time_allowance(&self.ledger.copy);
+        timeout(limit, self.scanner.run(&self.permits, true, work))
+            .await
+            .map_err(|_| InventoryError::Refused(timeout_message.into()))?
+    }
+
     /// Parses the user's `input` as an artifact name, or as a name prefix if `is_prefix` is set. An artifact name starts with the kind of a
     /// configured mirror, such as `npm:`. Any other input is an ordinary object key, and yields `None`.
     ///
@@ -28,7 +75,7 @@ impl Artifacts {
         let kind = input
             .split_once(':')
             .and_then(|(kind, _)| ArtifactName::parse_prefix(&format!("{kind}:")).ok());
-        let kinds = self.keeps.proxy().map(|proxy| proxy.routes.load().kinds()).unwrap_or_default();
+        let kinds = self.proxy.get().map(|proxy| proxy.routes.load().kinds()).unwrap_or_default();
         if !kind.is_some_and(|name| kinds.contains(&name.kind)) {
             return Ok(None);
         }
@@ -105,7 +152,7 @@ impl Artifacts {
     }
 
     /// Fills in the `aliases` of renamed models: the former names under which clients have requested them.
-    pub(super) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
+    pub(crate) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
         let Some(search) = AliasSearch::for_artifacts(&artifacts) else { return artifacts };
         match self.with_inventory(move |inventory| search.run(inventory)).await {
             Ok((aliases, _)) => aliases.add_to(&mut artifacts),
@@ -120,7 +167,7 @@ impl Artifacts {
     ///
     /// If no repository has exactly the typed name, the input is treated as a prefix. If the input names a repository but no version, the
     /// versions that satisfy `is_preferred` are returned, or all versions if none does.
-    pub(super) async fn select(
+    pub(crate) async fn select(
         &self,
         input: &str,
         is_preferred: fn(&Artifact) -> bool,

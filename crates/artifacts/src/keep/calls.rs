@@ -3,26 +3,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_proxy::Proxy;
+use straightway_proxy::keep::Replica;
 
 use super::fingerprint::PartHasher;
+use super::losses::KnownLosses;
+use super::members::MemberCaches;
 use super::replicas::Replicator;
-use super::service::Keeps;
-use crate::cluster::{CallError, MemberAnswer, MemberCall, ReadBackReport, ReplicaObjectStream};
+use super::scrub::Scrubber;
+use super::strays::StraySlices;
+use crate::cluster::{
+    CallError, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall, ReadBackReport, ReplicaObjectStream,
+};
 use crate::error::KeepError;
-use crate::ledger::LEDGER_STEM;
+use crate::ledger::{LEDGER_STEM, SiteLedger};
+use crate::proxy_slot::ProxySlot;
 
-impl Keeps {
-    /// The ID of this member, or 0 for a single node.
-    pub(crate) fn local_id(&self) -> u64 {
-        self.ledger.member_id().unwrap_or_default()
-    }
+/// Maximum number of slice indices in one request to a member. Keeps the request below the 64 KiB size limit.
+const MAX_PARTS_PER_CALL: usize = 1024;
 
-    /// Returns the IDs of all reachable members, including this node.
-    pub(super) fn reachable_members(&self) -> Vec<u64> {
-        let Some(cluster) = self.cluster() else { return vec![self.local_id()] };
-        cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
-    }
+/// Sends calls to any member, and answers those for this node.
+#[derive(Debug)]
+pub(crate) struct MemberCalls {
+    pub(super) ledger: Arc<SiteLedger>,
+    pub(super) proxy: ProxySlot,
+    pub(super) members: Arc<MemberCaches>,
+    pub(super) replicator: Option<Arc<Replicator>>,
+    pub(super) losses: Arc<KnownLosses>,
+    pub(super) scrubber: Arc<Scrubber>,
+    pub(super) strays: StraySlices,
+}
 
+impl MemberCalls {
     /// Sends a request to `member`, which may be this node. `timeout` applies only to remote members, because local operations have their
     /// own timeouts.
     pub(super) async fn call(
@@ -31,9 +42,17 @@ impl Keeps {
         call: MemberCall,
         timeout: Duration,
     ) -> Result<MemberAnswer, CallError> {
-        match self.cluster().filter(|cluster| cluster.id() != member) {
+        match self.ledger.cluster().filter(|cluster| cluster.id() != member) {
             Some(cluster) => cluster.call(member, call, timeout).await,
             None => Box::pin(self.handle_call(call)).await,
+        }
+    }
+
+    /// Asks `member` to remove the slices `parts` from its replica. Ignores errors.
+    pub(super) async fn drop_parts_at(&self, member: u64, replica: &Replica, parts: &[u64]) {
+        for parts in parts.chunks(MAX_PARTS_PER_CALL) {
+            let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
+            drop(self.call(member, call, MEMBER_CALL_TIMEOUT).await);
         }
     }
 
@@ -58,14 +77,14 @@ impl Keeps {
                 members.local_tagged_keys(&tag, cursor).await.map_err(call_error)?
             }
             MemberCall::Offer(secrets) => {
-                self.responses.add_secrets(secrets).await;
+                self.ledger.responses.add_secrets(secrets).await;
                 MemberAnswer::Offer(self.replicator()?.offer())
             }
             MemberCall::Pass { number, names, leaving } => {
                 let report = self.replicator()?.poll_pass(number, names, leaving).await;
                 MemberAnswer::Pass(report.map_err(call_error)?)
             }
-            MemberCall::Flush => MemberAnswer::Flush(self.responses.flush().await.is_ok()),
+            MemberCall::Flush => MemberAnswer::Flush(self.ledger.responses.flush().await.is_ok()),
             MemberCall::Shortages => {
                 MemberAnswer::Shortages(Arc::unwrap_or_clone(self.replicator()?.shortages()))
             }
@@ -98,27 +117,27 @@ impl Keeps {
                 MemberAnswer::LastChecks(checks)
             }
             MemberCall::Fingerprint(replica_object) => MemberAnswer::Fingerprint(
-                match self.storage().open_to_verify(replica_object).await {
+                match self.ledger.copy.storage.open_to_verify(replica_object).await {
                     Some((_, bytes)) => PartHasher::fingerprint(bytes).await,
                     None => None,
                 },
             ),
             MemberCall::DropWrong(replica, parts) => {
-                self.responses.drop_corrupt_parts(&replica, parts).await;
+                self.ledger.responses.drop_corrupt_parts(&replica, parts).await;
                 MemberAnswer::DropWrong
             }
             MemberCall::DropStrays(stems) => {
-                self.drop_strays(&stems).await.map_err(call_error)?;
+                self.strays.drop_strays(&stems).await.map_err(call_error)?;
                 MemberAnswer::DropStrays
             }
             MemberCall::Inventory(request) => {
-                let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();
+                let cache = self.proxy.get().ok_or("it has no mirrors")?.local_cache();
                 let response = tokio::task::spawn_blocking(move || cache.run_query(&request)).await;
                 let response = response.map_err(|_| "it is being stopped")?;
                 MemberAnswer::Inventory(response.map_err(|error| CallError(error.to_string()))?)
             }
             MemberCall::Proxy(call) => {
-                let proxy: &Proxy = self.proxy().ok_or("it has no routes")?;
+                let proxy: &Proxy = self.proxy.get().ok_or("it has no routes")?;
                 let response = proxy.handle_member_call(call).await;
                 MemberAnswer::Proxy(response.ok_or("it cannot read the call; upgrade it")?)
             }

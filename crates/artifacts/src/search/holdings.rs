@@ -10,10 +10,10 @@ use straightway_proxy::transfer::BundleOperator;
 
 use crate::fault::KeepFault;
 use crate::inventory::{Artifact, Holdings, KeptVersion, block_on_task};
-use crate::keep::{ClientTrials, Keeps, KeptVersions, TrialFailure, versions_of};
+use crate::keep::{ClientTrials, KeepStatus, KeptVersions, KeptView, TrialFailure, versions_of};
 
 pub(super) struct NodeHoldings {
-    keeps: Arc<Keeps>,
+    view: Arc<KeptView>,
     /// The kept versions, used to detect lost files. `None` for a scan that does not report losses, which avoids the cost of building this
     /// view.
     kept_versions: Option<KeptVersions>,
@@ -25,12 +25,12 @@ pub(super) struct NodeHoldings {
 }
 
 impl NodeHoldings {
-    pub(super) fn new(keeps: Arc<Keeps>, reports_losses: bool) -> Self {
-        let losses = if reports_losses { keeps.losses() } else { Vec::new() };
+    pub(super) fn new(view: Arc<KeptView>, status: &KeepStatus, reports_losses: bool) -> Self {
+        let losses = if reports_losses { status.losses() } else { Vec::new() };
         Self {
-            kept_versions: reports_losses.then(|| keeps.versions()),
+            kept_versions: reports_losses.then(|| status.versions()),
             reported_names: losses.into_iter().map(|loss| loss.name).collect(),
-            keeps,
+            view,
             trials: RefCell::default(),
             faults: RefCell::default(),
         }
@@ -43,7 +43,7 @@ impl Holdings for NodeHoldings {
     }
 
     fn recorded(&self, name: &ArtifactName) -> Vec<String> {
-        let ledger = self.keeps.ledger.read();
+        let ledger = self.view.ledger.read();
         let recorded_versions = versions_of(&ledger, name)
             .take_while(|_| self.kept_versions.is_some())
             .filter(|(_, item)| item.is_recorded());
@@ -53,7 +53,7 @@ impl Holdings for NodeHoldings {
     }
 
     fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        self.keeps.records.read_uncached(name)
+        self.view.records.read_uncached(name)
     }
 
     fn is_reported(&self, artifact: &Artifact) -> bool {
@@ -66,13 +66,11 @@ impl Holdings for NodeHoldings {
     fn fault_of(&self, artifact: &Artifact, absent_keys: &[String]) -> Option<KeepFault> {
         let run = |id: &ItemId| {
             let id = id.clone();
-            let keeps = self.keeps.clone();
+            let view = self.view.clone();
             let absent_keys = absent_keys.to_vec();
             let mut trials = self.trials.take();
             let (result, trials) =
-                block_on_task(
-                    async move { (trials.run(&keeps, &id, &absent_keys).await, trials) },
-                )?;
+                block_on_task(async move { (trials.run(&view, &id, &absent_keys).await, trials) })?;
             self.trials.replace(trials);
             match result {
                 Err(TrialFailure::Fault(fault)) => Some(fault),
@@ -88,7 +86,7 @@ impl Holdings for NodeHoldings {
         let operator = BundleOperator { route, ..BundleOperator::default() };
         let kind = artifact.name.kind.record_kind();
         let mirror =
-            kind.and_then(|kind| self.keeps.proxy()?.select_mirror(&operator, kind, None).ok());
+            kind.and_then(|kind| self.view.proxy.get()?.select_mirror(&operator, kind, None).ok());
         let requests = mirror.iter().flat_map(|mirror| mirror.anonymous_requests(path, link));
         requests.map(|request| request.key().to_owned()).collect()
     }

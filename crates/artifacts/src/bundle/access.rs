@@ -1,0 +1,16 @@
+//! [`ImportAccess`]: what the import of a bundle can touch, beside the mirrors that store its files.
+use std::sync::Arc;
+
+use crate::keep::{MemberCaches, ReplicaChecker, StoredFiles};
+use crate::ledger::SiteLedger;
+use crate::proxy_slot::ProxySlot;
+
+/// Lets an import compare its files with the kept ones, place them, and read them back.
+#[derive(Debug, Clone)]
+pub(crate) struct ImportAccess {
+    pub(crate) ledger: Arc<SiteLedger>,
+    pub(crate) proxy: ProxySlot,
+    pub(crate) members: Arc<MemberCaches>,
+    pub(crate) files: Arc<StoredFiles>,
+    pub(crate) checker: Arc<ReplicaChecker>,
+}
