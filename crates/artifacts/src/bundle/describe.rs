@@ -1,26 +1,23 @@
 //! [`ArtifactReader`]: builds the records (file lists and metadata) of stored artifacts, for the ledger or for a bundle.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use straightway_mirrors::bundle::{
-    AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutPart, LayoutWriter, MAX_DOCUMENT_BYTES,
-};
-use straightway_mirrors::record::{
-    ArtifactRecord, PageExcerpt, RecordedFile, StoredPage, choose_pages,
-};
+use straightway_mirrors::bundle::{BundleBlob, LayoutPart, LayoutWriter};
+use straightway_mirrors::record::{ArtifactRecord, RecordedFile, StoredPage, choose_pages};
 use straightway_mirrors::{Algorithm, Digest, Family, ReleaseRow};
-use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
-    BundleOperator, EntrySelector, FoundBody, HolderCall, HolderClient, TransferError,
-    TransferMirror, collect,
+    EntrySelector, FoundBody, HolderCall, TransferError, TransferMirror, collect,
 };
 use tokio::task::spawn_blocking;
 
+use super::image_layout::add_image;
+use super::package_pages::{read_excerpt, read_if_all_anonymous};
 use super::pieces::PieceWriter;
+use super::reader::StoredReader;
 use super::readers::note_stored;
-use super::source_file::{FileReading, SourceFile};
+use super::source_file::{BlobSources, FileReading, SourceFile};
 use crate::inventory::{Artifact, ArtifactFile, MissingReason};
 use crate::keep::StoredFiles;
 
@@ -33,16 +30,11 @@ pub(super) const MAX_OPEN_FILES: usize = 8;
 
 /// Reads stored files and metadata documents, regardless of whose credentials fetched them.
 pub(crate) struct ArtifactReader {
-    proxy: Arc<Proxy>,
-    operator: BundleOperator,
-    holders: HolderClient,
+    stored: StoredReader,
     /// Whether verified files are hashed too.
     pub(super) hashes_all: bool,
     pub(super) hashed_bytes: AtomicU64,
 }
-
-/// The stored file from which to read each blob of a bundle, keyed by the blob's hex digest.
-pub(super) type BlobSources = BTreeMap<String, SourceFile>;
 
 /// The part of a bundle that describes one version, and the sources of its blobs.
 pub(crate) struct DescribedArtifact {
@@ -51,14 +43,8 @@ pub(crate) struct DescribedArtifact {
 }
 
 impl ArtifactReader {
-    pub(crate) fn new(proxy: &Arc<Proxy>, operator: &BundleOperator) -> Self {
-        Self {
-            proxy: proxy.clone(),
-            operator: operator.clone(),
-            holders: proxy.holders(),
-            hashes_all: false,
-            hashed_bytes: AtomicU64::new(0),
-        }
+    pub(crate) fn new(stored: StoredReader) -> Self {
+        Self { stored, hashes_all: false, hashed_bytes: AtomicU64::new(0) }
     }
 
     /// Builds the records that describe a stored version. For an image, these are the same records that importing the image would produce.
@@ -66,14 +52,14 @@ impl ArtifactReader {
         &self,
         artifact: &Artifact,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
-        let (site, record) = self.begin_record(artifact)?;
+        let (site, record) = self.stored.begin_record(artifact)?;
         match record.kind.family() {
             Family::Hub | Family::Package(_) => {
                 Ok(self.build_file_records(&site, record, artifact, false).await?.0)
             }
             Family::Image => {
                 let mut layout = LayoutWriter::default();
-                self.add_image(&site, &record, artifact, &mut layout).await?;
+                add_image(&self.stored.holders, &site, &record, artifact, &mut layout).await?;
                 Ok(layout.finish()?.artifacts)
             }
         }
@@ -86,8 +72,8 @@ impl ArtifactReader {
         artifact: &Artifact,
         record: &mut ArtifactRecord,
     ) -> Result<(), TransferError> {
-        let (site, _) = self.begin_record(artifact)?;
-        Box::pin(note_stored((stored_files, &self.holders), &site, artifact, record)).await
+        let (site, _) = self.stored.begin_record(artifact)?;
+        Box::pin(note_stored((stored_files, &self.stored.holders), &site, artifact, record)).await
     }
 
     /// Builds the part of a bundle that describes a version.
@@ -96,7 +82,7 @@ impl ArtifactReader {
         artifact: &Artifact,
     ) -> Result<DescribedArtifact, TransferError> {
         let mut layout = LayoutWriter::default();
-        let (site, mut record) = self.begin_record(artifact)?;
+        let (site, mut record) = self.stored.begin_record(artifact)?;
         record.tags.extend(artifact.fallback_for.iter().cloned());
         record.locks.clone_from(&artifact.locks);
         record.add_aliases(artifact.aliases.iter().cloned());
@@ -104,9 +90,10 @@ impl ArtifactReader {
             Family::Hub | Family::Package(_) => {
                 self.build_file_records(&site, record, artifact, true).await?
             }
-            Family::Image => {
-                (Vec::new(), self.add_image(&site, &record, artifact, &mut layout).await?)
-            }
+            Family::Image => (
+                Vec::new(),
+                add_image(&self.stored.holders, &site, &record, artifact, &mut layout).await?,
+            ),
         };
         let usual_path = artifact.name.kind.about().path;
         let encode = move || {
@@ -118,47 +105,6 @@ impl ArtifactReader {
         };
         let part = spawn_blocking(encode).await.map_err(|_| TransferError::Interrupted)??;
         Ok(DescribedArtifact { part, sources })
-    }
-
-    /// Reads a stored file into memory. Fails if the file is unreadable or longer than `max_bytes`.
-    pub(crate) async fn read_file(
-        &self,
-        artifact: &Artifact,
-        file: &ArtifactFile,
-        max_bytes: u64,
-    ) -> Result<Vec<u8>, TransferError> {
-        let (site, _) = self.begin_record(artifact)?;
-        let source = SourceFile::from_file(&site, file);
-        let body = source.open(&self.holders).await?;
-        collect(Some(body), max_bytes).await.ok_or_else(|| source.unreadable_error())
-    }
-
-    /// Finds the mirror of a stored version, and creates the version's record with an empty file list.
-    fn begin_record(
-        &self,
-        artifact: &Artifact,
-    ) -> Result<(Arc<TransferMirror>, ArtifactRecord), TransferError> {
-        let preset_info = artifact.name.kind.about();
-        let path = &artifact.route.settings.path;
-        let kind =
-            artifact.name.kind.record_kind().ok_or(TransferError::NoMirror(preset_info.name))?;
-        let route_operator = BundleOperator {
-            route: Some(artifact.route.name().to_string()),
-            ..self.operator.clone()
-        };
-        let main_site = self.proxy.select_mirror(&self.operator, kind, Some(preset_info.path));
-        let record = ArtifactRecord {
-            tags: artifact.pointers.iter().cloned().collect(),
-            mirror: Some(path.clone()),
-            is_own: artifact.is_own(),
-            is_extra: main_site.is_ok_and(|main_site| main_site.route().settings.path != *path),
-            ..ArtifactRecord::new(
-                kind,
-                artifact.name.repository.clone(),
-                artifact.revision.clone().unwrap_or_default(),
-            )
-        };
-        Ok((Arc::new(self.proxy.select_mirror(&route_operator, kind, None)?), record))
     }
 
     /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also returns each stored file as a
@@ -217,7 +163,9 @@ impl ArtifactReader {
         let paths: BTreeSet<_> =
             artifact.documents.iter().map(|document| document.path.clone()).collect();
         if artifact.name.kind.family().is_package()
-            && let Some(pages) = self.read_if_all_anonymous(site, artifact, &paths).await
+            && let Some(pages) =
+                read_if_all_anonymous(&self.stored.holders, site, artifact, &paths, MAX_PAGE_BYTES)
+                    .await
         {
             return Ok(pages);
         }
@@ -227,6 +175,7 @@ impl ArtifactReader {
             let request = site.request(&path, &EntrySelector::Any)?;
             for skip in 0..MAX_PAGES {
                 let body = match self
+                    .stored
                     .holders
                     .ask(&request, HolderCall::ReadAny { file: None, skip })
                     .await
@@ -250,40 +199,6 @@ impl ArtifactReader {
         Ok(pages)
     }
 
-    /// Reads the pages of a package with one lookup each, if all have the keys of anonymous requests for the host of `site`, as after
-    /// `warm`. Returns `None` if other variants are stored, or if a page cannot be read.
-    async fn read_if_all_anonymous(
-        &self,
-        site: &TransferMirror,
-        artifact: &Artifact,
-        paths: &BTreeSet<String>,
-    ) -> Option<Vec<StoredPage>> {
-        let mut other_keys: BTreeSet<_> =
-            artifact.documents.iter().map(|document| document.key.as_str()).collect();
-        let mut lookups = Vec::new();
-        for path in paths {
-            let mut requests = site.anonymous_requests(path, None);
-            // Pages are merged in order, so use that of `HolderCall::ReadAny`.
-            requests.get_mut(1..)?.sort_by(|a, b| a.key().cmp(b.key()));
-            requests.retain(|request| other_keys.remove(request.key()));
-            lookups.extend(requests.into_iter().map(|request| (path, request)));
-        }
-        if !other_keys.is_empty() {
-            return None;
-        }
-        let mut pages = Vec::<StoredPage>::new();
-        let mut remaining_bytes = MAX_PAGE_BYTES;
-        for (path, request) in lookups {
-            let body = self.holders.ask(&request, HolderCall::Read).await.ok()?;
-            let bytes = read_page(artifact, body, remaining_bytes).await?;
-            if !pages.iter().any(|page| page.path == *path && page.bytes == bytes) {
-                remaining_bytes -= bytes.len() as u64;
-                pages.push(StoredPage { path: path.clone(), bytes, is_anonymous: true });
-            }
-        }
-        Some(pages)
-    }
-
     /// Sets `is_anonymous` on each metadata page that is available without credentials. If the cache has a public variant of a page that is
     /// missing from `pages`, appends that variant. At most `remaining_bytes` bytes are appended.
     ///
@@ -305,6 +220,7 @@ impl ArtifactReader {
         for (path, link) in locations {
             for request in site.anonymous_requests(&path, link.as_deref()) {
                 let body = self
+                    .stored
                     .holders
                     .ask(&request, HolderCall::Read)
                     .await
@@ -343,7 +259,7 @@ impl ArtifactReader {
         let mut source = SourceFile::from_file(site, file);
         let (len, digests) = match origin_digest {
             Some(sha256) if algorithm == Algorithm::Sha256 => {
-                let (len, _) = Box::pin(source.open(&self.holders)).await?;
+                let (len, _) = Box::pin(source.open(&self.stored.holders)).await?;
                 (len, vec![sha256])
             }
             origin_digest => {
@@ -359,70 +275,6 @@ impl ArtifactReader {
         };
         let blob = Some(digest_by(Algorithm::Sha256)?.hex());
         Ok((RecordedFile { blob, ..record(len, digest_by(algorithm)?) }, Some(source)))
-    }
-
-    /// Adds a container image to the bundle `layout`. The manifests are copied byte for byte, so that the image's digest does not change.
-    async fn add_image(
-        &self,
-        site: &Arc<TransferMirror>,
-        image: &ArtifactRecord,
-        artifact: &Artifact,
-        layout: &mut LayoutWriter,
-    ) -> Result<BlobSources, TransferError> {
-        let mut sources = BlobSources::new();
-        let mut left_out = AbsentBlobs::default();
-        let mut seen_blobs = BTreeSet::new();
-        let mut manifests = BTreeMap::new();
-        for file in &artifact.files {
-            let digest = file
-                .digest
-                .as_ref()
-                .ok_or_else(|| BundleError::Name("a digest", file.name.clone()))?;
-            seen_blobs.insert(digest.hex());
-            if file.missing.is_some() {
-                left_out.absent.push(digest.to_string());
-            } else {
-                let source = SourceFile::from_file(site, file);
-                source.open(&self.holders).await.map(drop)?;
-                sources.insert(digest.hex(), source);
-            }
-        }
-        for document in &artifact.documents {
-            let source = SourceFile::new(site, &document.path, document.digest.clone());
-            let body = source.open(&self.holders).await?;
-            let bytes = collect(Some(body), MAX_DOCUMENT_BYTES)
-                .await
-                .ok_or_else(|| source.unreadable_error())?;
-            let hex =
-                document.digest.as_ref().map_or_else(|| BundleBlob::of(&bytes).hex, Digest::hex);
-            let parts = ImageParts::read(&hex, &bytes)?;
-            let other_platform_blobs =
-                parts.blobs.into_iter().filter(|blob| seen_blobs.insert(blob.hex.clone()));
-            left_out.omitted.extend(other_platform_blobs.map(|blob| blob.digest_text()));
-            let blob = layout.add_document_as(hex, bytes);
-            manifests.insert(blob.digest_text(), (parts.media_type, blob));
-        }
-        left_out.omitted.sort();
-        left_out.absent.extend(left_out.omitted.clone());
-        let mut roots: Vec<_> = image.tags.iter().map(|tag| (Some(tag), &image.version)).collect();
-        roots.extend(roots.is_empty().then_some((None, &image.version)));
-        roots.extend(
-            artifact
-                .attachments
-                .iter()
-                .filter(|attachment| attachment.is_complete)
-                .map(|attachment| (attachment.tag.as_ref(), &attachment.digest)),
-        );
-        for (tag, digest) in roots {
-            let (media_type, root) =
-                manifests.get(digest).ok_or_else(|| TransferError::Unreadable(image.name()))?;
-            let version = tag.map_or_else(|| format!("@{digest}"), |tag| format!(":{tag}"));
-            layout.add_image(format!("{}{version}", image.repository), media_type, root, &left_out);
-        }
-        if image.is_own {
-            layout.mark_as_own();
-        }
-        Ok(sources)
     }
 
     /// Reads a blob into `output`, and fails unless it has the right bytes.
@@ -449,35 +301,22 @@ impl ArtifactReader {
         output: Option<&mut PieceWriter>,
     ) -> Result<FileReading, TransferError> {
         let reading =
-            Box::pin(source.read(&self.holders, algorithms, self.hashes_all, output)).await?;
+            Box::pin(source.read(&self.stored.holders, algorithms, self.hashes_all, output))
+                .await?;
         self.hashed_bytes.fetch_add(reading.hashed_bytes, Ordering::Relaxed);
         Ok(reading)
     }
 }
 
-/// Reads a metadata page into at most `max_bytes`. A package's page is reduced to the entries of `artifact`, so it may have any length.
+/// Reads a metadata page into at most `max_bytes`.
 async fn read_page(
     artifact: &Artifact,
     body: Option<FoundBody>,
     max_bytes: u64,
 ) -> Option<Vec<u8>> {
-    let kind = artifact.name.kind.record_kind()?;
-    if !kind.family().is_package() {
-        return collect(body, max_bytes).await;
+    if artifact.name.kind.family().is_package() {
+        read_excerpt(artifact, body, max_bytes).await
+    } else {
+        collect(body, max_bytes).await
     }
-    let names: BTreeSet<_> =
-        artifact.files.iter().map(|file| &file.name).chain(&artifact.revision).collect();
-    let (mut unread_bytes, mut body) = body?;
-    let mut excerpt = PageExcerpt::new(kind);
-    // The first entry stays too, because its link shows the host name for which the page was stored.
-    let mut is_first = true;
-    while let Some(bytes) = body.try_next().await.ok()? {
-        excerpt.push(&bytes, |entry| std::mem::take(&mut is_first) || names.contains(&entry.name));
-        unread_bytes = unread_bytes.checked_sub(bytes.len() as u64)?;
-        // Yielding wakes another thread, which costs more than reading a short page.
-        if unread_bytes > 0 {
-            tokio::task::yield_now().await;
-        }
-    }
-    excerpt.finish().filter(|page| unread_bytes == 0 && page.len() as u64 <= max_bytes)
 }

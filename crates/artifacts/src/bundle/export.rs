@@ -15,8 +15,9 @@ use straightway_proxy::transfer::TransferError;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::describe::{ArtifactReader, BlobSources, DescribedArtifact, MAX_OPEN_FILES};
+use super::describe::{ArtifactReader, DescribedArtifact, MAX_OPEN_FILES};
 use super::pieces::{BundlePiece, PieceWriter};
+use super::source_file::BlobSources;
 use crate::inventory::Artifact;
 
 /// A task writes consecutive entries until they have this many bytes.

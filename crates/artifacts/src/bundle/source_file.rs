@@ -1,4 +1,5 @@
 //! [`SourceFile`]: reads one stored file, and hashes only what is not yet known about it.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
@@ -13,6 +14,9 @@ use crate::inventory::ArtifactFile;
 
 /// Files up to this length are always hashed, because a download does not mark them as verified.
 const MAX_HASHED_BYTES: u64 = 16 * 1024;
+
+/// The stored file from which to read each blob of a bundle, keyed by the blob's hex digest.
+pub(super) type BlobSources = BTreeMap<String, SourceFile>;
 
 /// Identifies a stored file to read from a mirror's cache.
 pub(super) struct SourceFile {

@@ -14,7 +14,7 @@ use straightway_proxy::transfer::{
 };
 use tokio::task::spawn_blocking;
 
-use crate::bundle::ArtifactReader;
+use crate::bundle::StoredReader;
 use crate::inventory::Artifact;
 
 const README: &str = "README.md";
@@ -48,7 +48,7 @@ impl ModelCard {
             let operator = BundleOperator { route, ..operator.clone() };
             let site = proxy.select_mirror(&operator, RecordKind::HuggingFace, None).ok()?;
             let holders = proxy.holders();
-            let reader = ArtifactReader::new(proxy, &operator);
+            let reader = StoredReader::new(proxy, &operator);
             if !is_admin && !is_public(&holders, &site, model).await {
                 // Try the description even though the files are not public, because any client may read the description of a gated model.
                 let card = card_from_descriptions(&holders, &site, model, false).await;
@@ -195,7 +195,7 @@ fn log_unreadable_card(error: &TransferError) {
 
 /// Builds the card from the model's `README.md`. Returns `None` if that file is not stored or has no valid metadata.
 async fn card_from_readme(
-    reader: &ArtifactReader,
+    reader: &StoredReader,
     model: &Artifact,
 ) -> Result<Option<ModelCard>, TransferError> {
     let readme = model.files.iter().find(|file| file.name == README && file.missing.is_none());

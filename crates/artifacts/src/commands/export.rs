@@ -16,7 +16,7 @@ use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
 
 use super::locked;
-use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
+use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder, StoredReader};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
 use crate::keep::{KeepStatus, Keeps};
@@ -112,7 +112,7 @@ impl Exporter {
                 self.ledger.require_current().await?;
             }
             let mut selection = self.select_artifacts(&request).await?;
-            let reader = ArtifactReader::new(proxy, operator);
+            let reader = StoredReader::new(proxy, operator);
             if request.partial && self.ledger.is_lost() {
                 let describing = salvage::describe_tarballs(&reader, &mut selection.artifacts);
                 selection.warnings.extend(Box::pin(describing).await);
@@ -132,7 +132,8 @@ impl Exporter {
             let artifacts =
                 self.with_withdrawals(self.finder.with_aliases(artifacts).await).await?;
             let unwanted_warnings = artifacts.iter().filter_map(unwanted_warning).collect();
-            let mut builder = ExportBuilder::new(reader, earlier_files, request.verify);
+            let mut builder =
+                ExportBuilder::new(ArtifactReader::new(reader), earlier_files, request.verify);
             let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
             omitted_names.extend(failures.keys().cloned());
             let bundle = builder.finish().await?;

@@ -13,7 +13,7 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::BundleOperator;
 
-use crate::bundle::ArtifactReader;
+use crate::bundle::{ArtifactReader, StoredReader};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingReason};
 use crate::keep::messages::WantedFile;
@@ -69,7 +69,7 @@ impl RecordWriter {
         let Some(proxy) = self.proxy.get().filter(|_| !names.is_empty()) else {
             return Ok(Vec::new());
         };
-        let reader = ArtifactReader::new(proxy, operator);
+        let reader = ArtifactReader::new(StoredReader::new(proxy, operator));
         let mut records = Vec::new();
         for mut artifact in self.find_all(names).await? {
             let is_selected = |path: &str| {

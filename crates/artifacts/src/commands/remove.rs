@@ -290,7 +290,7 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &mut RemovalPlan) -> R
         );
         removal.repositories.extend(name.version.is_none().then(|| records.repository.clone()));
     }
-    let candidates = add_removed(&mut removal, ledger, name, plan);
+    let candidates = add_removed(&mut removal, ledger, name, &plan.artifacts, &plan.references);
     if plan.candidates.is_empty() {
         plan.candidates = candidates;
     }

@@ -8,8 +8,8 @@ use straightway_proxy::probe::{InventoryError, KeyForm, Probe};
 
 use super::artifact::Artifact;
 use super::batch::send_probes;
+use super::caches::SiteCaches;
 use super::repository::StoredRepository;
-use super::service::Inventory;
 
 /// Maximum number of repositories whose description is read in one search.
 const MAX_CANDIDATES: usize = 10_000;
@@ -18,9 +18,9 @@ const DESCRIPTIONS_PER_BATCH: usize = 64;
 
 /// The search for the former names of some models.
 pub(crate) struct AliasSearch {
-    scope: ArtifactName,
+    pub(super) scope: ArtifactName,
     /// The key prefixes under which the models' mirrors store API responses, such as descriptions and file lists.
-    prefixes: Vec<String>,
+    pub(super) prefixes: Vec<String>,
     commits: HashSet<String>,
 }
 
@@ -40,10 +40,12 @@ impl AliasSearch {
         })
     }
 
-    pub(crate) fn run(&self, inventory: Inventory<'_>) -> Result<FoundAliases, InventoryError> {
-        let mut inventory = inventory;
-        inventory.prefixes = &self.prefixes;
-        let mut repositories = inventory.repositories(&self.scope)?;
+    /// Searches `repositories`, which are those of the scope below the prefixes.
+    pub(super) fn run(
+        &self,
+        mut repositories: Vec<StoredRepository>,
+        caches: &SiteCaches,
+    ) -> Result<FoundAliases, InventoryError> {
         // Check the repositories that share a commit with the models first. A shared commit suggests a rename, but does not prove one,
         // because a fork shares commits too.
         repositories.sort_by_cached_key(|repository| {
@@ -61,9 +63,7 @@ impl AliasSearch {
         {
             let probes: Vec<_> =
                 batch.iter().map(|(_, key)| Probe::Document(key.clone())).collect();
-            for ((repository, _), result) in
-                batch.iter().zip(send_probes(inventory.caches, &probes)?)
-            {
+            for ((repository, _), result) in batch.iter().zip(send_probes(caches, &probes)?) {
                 if let Some(current_name) =
                     result.text().and_then(|text| parse_new_name(&repository.name, text))
                 {

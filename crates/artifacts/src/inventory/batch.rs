@@ -54,6 +54,15 @@ impl ProbeBatch {
     }
 }
 
+/// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
+pub(super) fn read_document(
+    caches: &SiteCaches,
+    key: &str,
+) -> Result<Option<String>, InventoryError> {
+    let first_result = send_probes(caches, &[Probe::Document(key.to_owned())])?.pop();
+    Ok(first_result.and_then(|result| result.head?.text))
+}
+
 /// Sends the lookups in `probes` to all caches, and returns the best result for each lookup.
 pub(super) fn send_probes(
     caches: &SiteCaches,

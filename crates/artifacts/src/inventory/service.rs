@@ -1,7 +1,6 @@
 //! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Family, Preset};
@@ -12,20 +11,20 @@ use straightway_proxy::probe::{
 };
 use straightway_proxy::route::KeyRouteResolver;
 
+use super::aliases::{AliasSearch, FoundAliases};
 use super::artifact::{Artifact, MIN_COMMIT_DIGITS};
-use super::batch::{ProbeBatch, send_probes};
+use super::batch::{ProbeBatch, read_document};
 use super::caches::SiteCaches;
 use super::files::FileContent;
 use super::kept::Holdings;
 use super::memory::WithdrawalMemory;
 use super::repository::StoredRepository;
 use super::tags::ObservedTagTargets;
+use super::withdrawals::WithdrawalSearch;
 use super::{images, losses, models, packages, tags};
 
 /// The number of repositories processed per batch, which bounds the file lists held in memory.
 const REPOSITORIES_PER_BATCH: usize = 128;
-/// How long a scan reads pages to find withdrawals. The next scan goes on from there.
-const PAGE_READING_TIME: Duration = Duration::from_secs(20);
 
 /// The times of the last pulls in milliseconds since the Unix epoch, by repository and version.
 pub(crate) type LastPulls = HashMap<(String, String), u64>;
@@ -35,8 +34,7 @@ pub(crate) type LastPulls = HashMap<(String, String), u64>;
 pub struct Inventory<'a> {
     pub(super) caches: &'a SiteCaches,
     pub(super) holdings: &'a dyn Holdings,
-    pub(super) memory: &'a WithdrawalMemory,
-    began_at: Instant,
+    withdrawals: WithdrawalSearch<'a>,
     /// The key prefixes to restrict the scan to. Empty means no restriction.
     pub(crate) prefixes: &'a [String],
     /// A filter that returns `true` for the names of the repositories to include.
@@ -58,12 +56,8 @@ impl<'a> Inventory<'a> {
         holdings: &'a dyn Holdings,
         memory: &'a WithdrawalMemory,
     ) -> Self {
-        let began_at = Instant::now();
-        Self { caches, holdings, memory, began_at, prefixes: &[], is_wanted: &|_| true }
-    }
-
-    pub(super) fn has_time_for_pages(&self) -> bool {
-        self.began_at.elapsed() < PAGE_READING_TIME
+        let withdrawals = WithdrawalSearch::new(caches, holdings, memory);
+        Self { caches, holdings, withdrawals, prefixes: &[], is_wanted: &|_| true }
     }
 
     /// Returns the distinct kinds of the node's mirrors.
@@ -127,13 +121,25 @@ impl<'a> Inventory<'a> {
         }
     }
 
+    /// Notes which files of a version without a record are withdrawn. A scan does not do so by itself, because that reads pages.
+    pub fn find_withdrawals(&self, artifact: &mut Artifact) {
+        self.withdrawals.run(artifact);
+    }
+
+    pub(crate) fn find_aliases(
+        &self,
+        search: &AliasSearch,
+    ) -> Result<FoundAliases, InventoryError> {
+        let inventory = Inventory { prefixes: &search.prefixes, ..*self };
+        search.run(inventory.repositories(&search.scope)?, self.caches)
+    }
+
     /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
     ///
     /// # Errors
     /// A cache cannot be read.
     pub fn document(&self, key: &str) -> Result<Option<String>, InventoryError> {
-        let first_result = send_probes(self.caches, &[Probe::Document(key.to_owned())])?.pop();
-        Ok(first_result.and_then(|result| result.head?.text))
+        read_document(self.caches, key)
     }
 
     /// Looks up the file that each key maps to. The result is `None` for a key that is not a mirror's name entry (URL-to-file mapping).

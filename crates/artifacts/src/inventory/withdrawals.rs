@@ -4,18 +4,44 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use straightway_mirrors::ReleaseTable;
 
 use super::artifact::{Artifact, PageHead};
-use super::service::Inventory;
+use super::batch::read_document;
+use super::caches::SiteCaches;
+use super::kept::Holdings;
+use super::memory::WithdrawalMemory;
 
+/// How long a scan reads pages to find withdrawals. The next scan goes on from there.
+const PAGE_READING_TIME: Duration = Duration::from_secs(20);
 /// The warning in the log for a withdrawn version.
 pub(crate) const WITHDRAWN_WARNING: &str = "the service has withdrawn a stored version, and clients that pin it still get it; to stop that, deny it or remove it with rm";
 
-impl Inventory<'_> {
-    /// Notes which files of a version without a record are withdrawn. A scan does not do so by itself, because that reads pages.
-    pub fn find_withdrawals(&self, artifact: &mut Artifact) {
+/// The search of one scan of the inventory.
+#[derive(Clone, Copy)]
+pub(super) struct WithdrawalSearch<'a> {
+    caches: &'a SiteCaches,
+    holdings: &'a dyn Holdings,
+    memory: &'a WithdrawalMemory,
+    began_at: Instant,
+}
+
+impl<'a> WithdrawalSearch<'a> {
+    pub(super) fn new(
+        caches: &'a SiteCaches,
+        holdings: &'a dyn Holdings,
+        memory: &'a WithdrawalMemory,
+    ) -> Self {
+        Self { caches, holdings, memory, began_at: Instant::now() }
+    }
+
+    fn has_time_for_pages(&self) -> bool {
+        self.began_at.elapsed() < PAGE_READING_TIME
+    }
+
+    pub(super) fn run(&self, artifact: &mut Artifact) {
         let pages = artifact.later_pages.take().filter(|_| artifact.records.is_empty());
         let (Some(pages), Some(version)) = (pages, artifact.revision.clone()) else { return };
         let Some((latest, older_pages)) = pages.split_first() else { return };
@@ -72,7 +98,7 @@ impl Inventory<'_> {
             return Arc::default();
         }
         let reader = artifact.name.kind.family().index_reader(&page.path);
-        let (Some(reader), Ok(text)) = (reader, self.document(&page.key)) else {
+        let (Some(reader), Ok(text)) = (reader, read_document(self.caches, &page.key)) else {
             return Arc::default();
         };
         let listing =

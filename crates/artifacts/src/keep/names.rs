@@ -8,7 +8,7 @@ use straightway_ledger::{
 use straightway_mirrors::{ArtifactName, Family, HubRequest, is_commit};
 
 use super::views::versions_of;
-use crate::inventory::{Artifact, ArtifactFile, RemovalPlan};
+use crate::inventory::{Artifact, ArtifactFile};
 use crate::ledger::tag_owner;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
@@ -148,9 +148,9 @@ pub(crate) fn add_removed(
     removal: &mut Removal,
     ledger: &Ledger,
     name: &ArtifactName,
-    plan: &RemovalPlan,
+    to_remove: &[Artifact],
+    references: &BTreeSet<String>,
 ) -> Vec<String> {
-    let to_remove = &plan.artifacts;
     removal.items.extend(path_keeps_of(ledger, to_remove));
     let mut tagged_items = Vec::new();
     let candidates: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
@@ -188,7 +188,7 @@ pub(crate) fn add_removed(
         } else if let Some(artifact) =
             to_remove.iter().find(|artifact| matches_artifact(&kept_name, artifact))
         {
-            let stays = artifact.revision.iter().any(|version| !plan.references.contains(version));
+            let stays = artifact.revision.iter().any(|version| !references.contains(version));
             if stays && name.version != kept_name.version {
                 removal.holds.extend(holds_of_tag(ledger, id, item, &artifact.name));
             } else if item.is_own() && name.version == kept_name.version {

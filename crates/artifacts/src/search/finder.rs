@@ -154,7 +154,7 @@ impl Finder {
     /// Fills in the `aliases` of renamed models: the former names under which clients have requested them.
     pub(crate) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
         let Some(search) = AliasSearch::for_artifacts(&artifacts) else { return artifacts };
-        match self.with_inventory(move |inventory| search.run(inventory)).await {
+        match self.with_inventory(move |inventory| inventory.find_aliases(&search)).await {
             Ok((aliases, _)) => aliases.add_to(&mut artifacts),
             Err(error) => {
                 tracing::warn!(%error, "the export lacks the former names of its models; export them by those names too");

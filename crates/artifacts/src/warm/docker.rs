@@ -8,8 +8,8 @@ use serde::de::IgnoredAny;
 use straightway_mirrors::record::image::{SIGNATURE_ENDINGS, referrers_tag};
 use straightway_mirrors::{ArtifactName, ImageManifest, Sha256};
 
-use super::carry_over;
 use super::error::WarmError;
+use super::kept_platforms;
 use super::listing::{FetchedDocument, TargetLister, WantedResponse};
 use super::platform::{Platform, choose_manifests};
 use super::requests::{header_str, next_link};
@@ -72,7 +72,7 @@ pub(super) async fn list(
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }
         if digest == version && (has_digests || manifest.manifests.is_some()) {
-            carry_over::add_platforms(lister, &repository, &version, &manifest, &mut platforms)
+            kept_platforms::carry_over(lister, &repository, &version, &manifest, &mut platforms)
                 .await?;
         }
         if let Some(children) = &manifest.manifests {

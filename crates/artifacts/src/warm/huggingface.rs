@@ -4,8 +4,8 @@ use serde::Deserialize;
 use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest, is_commit};
 
-use super::carry_over;
 use super::error::WarmError;
+use super::kept_files;
 use super::listing::{TargetLister, WantedResponse};
 use super::requests::{ClientRequest, next_link};
 use super::selection::FileSelection;
@@ -58,7 +58,7 @@ pub(super) async fn list(
         selection
             .choose(&name.to_string(), entries.iter().collect(), |entry: &&Entry| &entry.path)?;
     let offered = entries.iter().map(|entry| entry.path.as_str()).collect();
-    let carried = carry_over::files(lister, &commit, &offered, selection);
+    let carried = kept_files::carry_over(lister, &commit, &offered, selection);
     chosen.extend(entries.iter().filter(|entry| carried.contains(&entry.path)));
     for entry in chosen {
         let request_for = |revision: &str| {

@@ -9,6 +9,8 @@ mod error;
 mod huggingface;
 mod indexes;
 mod keeper;
+mod kept_files;
+mod kept_platforms;
 mod listing;
 mod locked;
 mod observer;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use straightway_mirrors::ArtifactName;
 
 use super::{ExportRequest, ExportSelection, Exporter, check_size};
-use crate::bundle::ArtifactReader;
+use crate::bundle::StoredReader;
 use crate::error::KeepError;
 use crate::inventory::Artifact;
 use crate::needs::{
@@ -16,7 +16,7 @@ use crate::needs::{
 /// dependencies that are left out.
 pub(super) async fn follow_dependencies(
     exporter: &Exporter,
-    reader: &ArtifactReader,
+    reader: &StoredReader,
     request: &ExportRequest,
     selection: &mut ExportSelection,
 ) -> Result<Vec<String>, KeepError> {
@@ -45,7 +45,7 @@ pub(super) async fn follow_dependencies(
 }
 
 async fn read_dependencies(
-    reader: &ArtifactReader,
+    reader: &StoredReader,
     model: &Artifact,
     warnings: &mut Vec<String>,
 ) -> Vec<ModelDependency> {

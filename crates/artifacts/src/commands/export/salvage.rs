@@ -12,7 +12,7 @@ use straightway_mirrors::{Family, HubRequest};
 use straightway_proxy::keep::KeepablePath;
 use tokio::task::spawn_blocking;
 
-use crate::bundle::ArtifactReader;
+use crate::bundle::StoredReader;
 use crate::inventory::Artifact;
 use crate::ledger::DAMAGED_LEDGER;
 
@@ -81,7 +81,7 @@ pub(super) fn describe(ledger: &Ledger, artifacts: &mut [Artifact]) -> Vec<Strin
 
 /// Takes the entries of versions without a record from their tarballs, if their kind needs that. Returns warnings.
 pub(super) async fn describe_tarballs(
-    reader: &ArtifactReader,
+    reader: &StoredReader,
     artifacts: &mut [Artifact],
 ) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -107,7 +107,7 @@ fn describer_of(artifact: &Artifact) -> Option<ArchiveDescriber> {
 }
 
 async fn record_by_tarball(
-    reader: &ArtifactReader,
+    reader: &StoredReader,
     package: &Artifact,
     describe: ArchiveDescriber,
 ) -> Option<ArtifactRecord> {

@@ -3,21 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::ItemId;
-use straightway_mirrors::{ArtifactName, Family};
-use straightway_proxy::transfer::{BundleOperator, TransferError};
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::transfer::TransferError;
 
-use super::messages::PruneReason;
-use crate::bundle::ArtifactReader;
-use crate::error::KeepError;
-use crate::inventory::{Artifact, Inventory, MissingReason};
+use crate::bundle::StoredReader;
+use crate::inventory::{Artifact, MissingReason};
 use crate::needs::{
     DependencyCollector, MAX_CONFIGURATION_BYTES, is_adapter_config, is_configuration,
 };
-use crate::proxy_slot::ProxySlot;
-use crate::search::Finder;
 
 /// The base model versions that must not be pruned, each with the reason and the name of an adapter that depends on it.
-pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
+pub(super) type NeededBases = BTreeMap<ItemId, (BaseNeed, String)>;
+
+/// Whether an adapter depends on a version.
+#[derive(Clone, Copy)]
+pub(super) enum BaseNeed {
+    Certain,
+    /// The adapter's configuration is unreadable.
+    Possible,
+}
 
 /// One stored version of an adapter: a fine-tuned model that needs a base model.
 pub(super) struct AdapterVersion {
@@ -27,38 +31,9 @@ pub(super) struct AdapterVersion {
     bases: Option<Vec<ArtifactName>>,
 }
 
-/// Lists all stored adapter models, including those outside the names being pruned.
-pub(super) async fn adapters(
-    proxy: &ProxySlot,
-    finder: &Finder,
-    operator: &BundleOperator,
-) -> Result<Vec<AdapterVersion>, KeepError> {
-    let Some(proxy) = proxy.get() else { return Ok(Vec::new()) };
-    let listing = finder.with_inventory(|inventory: Inventory<'_>| {
-        let mut models = Vec::new();
-        for kind in inventory.kinds().into_iter().filter(|kind| kind.family() == Family::Hub) {
-            inventory.for_each_artifact(&ArtifactName::all(kind), |model| {
-                models.extend(as_adapter(model));
-            })?;
-        }
-        Ok(models)
-    });
-    let (models, _) = listing.await?;
-    let reader = ArtifactReader::new(proxy, operator);
-    let mut adapters = Vec::new();
-    for model in models {
-        let bases = bases_of(&reader, &model)
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
-            .ok();
-        adapters.push(AdapterVersion { id: model.item_id(), name: model.versioned_name(), bases });
-    }
-    Ok(adapters)
-}
-
 /// Reduces `model` to its adapter configuration files. A file counts if it is stored, or if it was lost despite being protected from
 /// eviction. Returns `None` if there is no such file, which means that the model is not an adapter.
-fn as_adapter(mut model: Artifact) -> Option<Artifact> {
+pub(super) fn as_adapter(mut model: Artifact) -> Option<Artifact> {
     model.files.retain(|file| {
         is_adapter_config(&file.name)
             && is_configuration(&model.name, &file.name)
@@ -68,7 +43,7 @@ fn as_adapter(mut model: Artifact) -> Option<Artifact> {
 }
 
 async fn bases_of(
-    reader: &ArtifactReader,
+    reader: &StoredReader,
     model: &Artifact,
 ) -> Result<Vec<ArtifactName>, TransferError> {
     let mut dependencies = DependencyCollector::new(&model.name);
@@ -97,13 +72,22 @@ pub(super) fn find_needed_bases(
 }
 
 impl AdapterVersion {
-    fn reason_for(&self, model: &Artifact) -> Option<PruneReason> {
-        let Some(bases) = &self.bases else { return Some(PruneReason::UnknownNeeds) };
+    /// Reads the bases of a result of [`as_adapter`].
+    pub(super) async fn read(reader: &StoredReader, model: &Artifact) -> Self {
+        let bases = bases_of(reader, model)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
+            .ok();
+        Self { id: model.item_id(), name: model.versioned_name(), bases }
+    }
+
+    fn reason_for(&self, model: &Artifact) -> Option<BaseNeed> {
+        let Some(bases) = &self.bases else { return Some(BaseNeed::Possible) };
         let is_model = |base: &ArtifactName| {
             let aliases = model.records.iter().flat_map(|record| &record.aliases);
             model.has_version(base.version.as_deref())
                 && aliases.chain([&model.name.repository]).any(|name| base.selects(name))
         };
-        bases.iter().any(is_model).then_some(PruneReason::Needed)
+        bases.iter().any(is_model).then_some(BaseNeed::Certain)
     }
 }

@@ -11,7 +11,7 @@ mod survey;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use bases::{AdapterVersion, NeededBases, find_needed_bases};
+use bases::{AdapterVersion, NeededBases, as_adapter, find_needed_bases};
 use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
@@ -23,6 +23,7 @@ use straightway_proxy::transfer::BundleOperator;
 use survey::PruneEvaluator;
 
 use super::remove::{named_discard, note_of, with_discards};
+use crate::bundle::StoredReader;
 use crate::error::KeepError;
 use crate::inventory::{Artifact, Inventory, RemovalPlan};
 use crate::keep::Keeps;
@@ -101,11 +102,8 @@ impl Pruner {
             let members =
                 self.ledger.cluster().map(|cluster| cluster.members()).unwrap_or_default();
             let has_models = names.iter().any(|name| name.kind.family() == Family::Hub);
-            let adapters = if has_models {
-                Box::pin(bases::adapters(&self.proxy, &self.finder, operator)).await?
-            } else {
-                Vec::new()
-            };
+            let adapters =
+                if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
             let pruning = Arc::new(PruneJob { request, names, ledger, as_of, members, adapters });
             for _ in 0..MAX_RETRIES {
                 match self.prune_once(&pruning, requester).await {
@@ -137,6 +135,27 @@ impl Pruner {
             }
         }
         Err(KeepError::NotFound(no_match_text(&prefix)))
+    }
+
+    /// Lists all stored adapter models, including those outside the names being pruned.
+    async fn adapters(&self, operator: &BundleOperator) -> Result<Vec<AdapterVersion>, KeepError> {
+        let Some(proxy) = self.proxy.get() else { return Ok(Vec::new()) };
+        let listing = self.finder.with_inventory(|inventory: Inventory<'_>| {
+            let mut models = Vec::new();
+            for kind in inventory.kinds().into_iter().filter(|kind| kind.family() == Family::Hub) {
+                inventory.for_each_artifact(&ArtifactName::all(kind), |model| {
+                    models.extend(as_adapter(model));
+                })?;
+            }
+            Ok(models)
+        });
+        let (models, _) = listing.await?;
+        let reader = StoredReader::new(proxy, operator);
+        let mut adapters = Vec::new();
+        for model in models {
+            adapters.push(AdapterVersion::read(&reader, &model).await);
+        }
+        Ok(adapters)
     }
 
     async fn prune_once(

@@ -9,7 +9,7 @@ use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ArtifactName, Family, PackageKind, ReleaseTable};
 
-use super::bases::NeededBases;
+use super::bases::{BaseNeed, NeededBases};
 use super::messages::{PruneReason, PruneRow};
 use super::rules::{PruneRules, VersionFacts, VersionPriority};
 use crate::inventory::{Artifact, Inventory, LastPulls};
@@ -97,7 +97,10 @@ impl PruneEvaluator<'_> {
                 facts.is_highest = index + 1 == versions.len();
             }
             facts.retain_reason =
-                facts.retain_reason.or(self.needed_bases.get(id).map(|(reason, _)| *reason));
+                facts.retain_reason.or(self.needed_bases.get(id).map(|(need, _)| match need {
+                    BaseNeed::Certain => PruneReason::Needed,
+                    BaseNeed::Possible => PruneReason::UnknownNeeds,
+                }));
             facts.uncertainty = facts.uncertainty.or(uncertainty);
             all_facts.push(facts);
         }
