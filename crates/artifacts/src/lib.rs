@@ -8,21 +8,25 @@
 #![recursion_limit = "256"]
 
 pub mod bundle;
+mod client;
 pub mod cluster;
 pub mod commands;
 mod error;
 mod fault;
 pub mod history;
+pub mod hub;
+mod image;
 pub mod inventory;
 pub mod keep;
 mod ledger;
 pub mod lock;
-mod needs;
+mod package;
 mod placement;
 mod proxy_slot;
 pub mod search;
 mod service;
 mod storage;
+pub mod stored;
 mod units;
 pub mod warm;
 

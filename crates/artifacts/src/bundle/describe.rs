@@ -12,14 +12,14 @@ use straightway_proxy::transfer::{
 };
 use tokio::task::spawn_blocking;
 
-use super::image_layout::add_image;
-use super::package_pages::{read_excerpt, read_if_all_anonymous};
-use super::pieces::PieceWriter;
-use super::reader::StoredReader;
 use super::readers::note_stored;
-use super::source_file::{BlobSources, FileReading, SourceFile};
-use crate::inventory::{Artifact, ArtifactFile, MissingReason};
+use crate::image::layout::add_image;
 use crate::keep::StoredFiles;
+use crate::package::pages::{read_excerpt, read_if_all_anonymous};
+use crate::stored::pieces::PieceWriter;
+use crate::stored::reader::StoredReader;
+use crate::stored::source_file::{BlobSources, FileReading, SourceFile};
+use crate::stored::{Artifact, ArtifactFile, MissingReason};
 
 /// Maximum total size of the metadata pages that are read for one version.
 const MAX_PAGE_BYTES: u64 = 96 << 20;

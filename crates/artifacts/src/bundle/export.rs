@@ -16,9 +16,9 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::describe::{ArtifactReader, DescribedArtifact, MAX_OPEN_FILES};
-use super::pieces::{BundlePiece, PieceWriter};
-use super::source_file::BlobSources;
-use crate::inventory::Artifact;
+use crate::stored::pieces::PieceWriter;
+use crate::stored::source_file::BlobSources;
+use crate::stored::{Artifact, BundlePiece};
 
 /// A task writes consecutive entries until they have this many bytes.
 const TASK_BYTES: u64 = 1 << 20;

@@ -17,8 +17,8 @@ use straightway_proxy::transfer::{
 use straightway_proxy::{ProxyRequest, Routes};
 
 use super::store::MAX_CONCURRENT_CALLS;
-use crate::inventory::Artifact;
 use crate::keep::StoredFiles;
+use crate::stored::Artifact;
 
 /// Notes that an import opens the files which it brings to all clients of `site`.
 pub(super) async fn note_import(site: &TransferMirror, record: &mut ArtifactRecord) {

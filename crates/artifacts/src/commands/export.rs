@@ -16,12 +16,13 @@ use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
 
 use super::locked;
-use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder, StoredReader};
+use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
 use crate::error::KeepError;
-use crate::inventory::{Artifact, MissingMember};
 use crate::keep::{KeepStatus, Keeps};
 use crate::ledger::{LOST_LEDGER_ADVICE, SiteLedger};
 use crate::search::{Finder, no_match_text};
+use crate::stored::reader::StoredReader;
+use crate::stored::{Artifact, MissingMember};
 
 const KEEP_ADVICE: &str = "warm or import with --keep first, or export names without --kept";
 

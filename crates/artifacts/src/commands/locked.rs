@@ -5,7 +5,7 @@ use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_i
 use straightway_mirrors::record::ArtifactRecord;
 
 use crate::error::KeepError;
-use crate::inventory::Artifact;
+use crate::stored::Artifact;
 
 /// Maximum number of packages listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 10;

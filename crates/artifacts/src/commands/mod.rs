@@ -19,9 +19,7 @@
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
 //! | `confirm.rs` | `confirm` |
-//! | `card.rs` | the licence and the task of a model, for the dashboard |
 mod cache_purge;
-mod card;
 mod choices;
 mod chores;
 mod commit;
@@ -43,7 +41,6 @@ mod verify_report;
 mod withdrawals;
 
 pub(crate) use cache_purge::CachePurger;
-pub use card::ModelCard;
 pub use choices::Choices;
 pub(crate) use chores::Chores;
 pub(crate) use commit::KeepCommitter;

@@ -13,14 +13,15 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::BundleOperator;
 
-use crate::bundle::{ArtifactReader, StoredReader};
+use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
-use crate::inventory::{Artifact, MissingReason};
 use crate::keep::messages::WantedFile;
 use crate::keep::{Keeps, StoredFiles, WantedPaths};
 use crate::ledger::{Requester, SiteLedger, address_of, mirror_of};
 use crate::proxy_slot::ProxySlot;
 use crate::search::Finder;
+use crate::stored::reader::StoredReader;
+use crate::stored::{Artifact, MissingReason};
 
 /// An artifact's record (file list and metadata), with the route of its mirror.
 pub(crate) type RecordWithRoute = (Arc<Route>, ArtifactRecord);

@@ -18,11 +18,12 @@ use super::cache_purge::CachePurger;
 use super::kept_names::KeptNames;
 use super::records::LedgerAdditions;
 use crate::error::KeepError;
-use crate::inventory::{MissingMember, RemovalPlan};
+use crate::inventory::RemovalPlan;
 use crate::keep::{Keeps, add_removed, versions_of};
 use crate::ledger::{Requester, SiteLedger, cache_purges, ledger_purge};
 use crate::proxy_slot::ProxySlot;
 use crate::search::{Finder, no_match_text};
+use crate::stored::MissingMember;
 
 /// Concurrency limit for purges. Concurrent purges share disk flushes.
 const MAX_CONCURRENT_PURGES: usize = 32;

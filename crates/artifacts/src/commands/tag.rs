@@ -11,11 +11,11 @@ use straightway_proxy::clock::now_ms;
 
 use super::records::{LedgerAdditions, paths_of};
 use crate::error::KeepError;
-use crate::inventory::Artifact;
 use crate::keep::{Keeps, hold_for_tag, resolve};
 use crate::ledger::{Requester, SiteLedger};
 use crate::proxy_slot::ProxySlot;
 use crate::search::{Finder, no_match_text};
+use crate::stored::Artifact;
 
 /// Maximum length of a tag, as in the OCI distribution specification.
 const MAX_TAG_BYTES: usize = 128;

@@ -16,11 +16,11 @@ use super::verify_report::{
 };
 use crate::error::KeepError;
 use crate::fault::KeepFault;
-use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
 use crate::keep::{KeepStatus, Keeps, KeptVersions, MemberCaches, Refetcher, ReplicaChecker};
 use crate::ledger::{LEDGER_STEM, SiteLedger};
 use crate::proxy_slot::ProxySlot;
 use crate::search::{Finder, no_match_text};
+use crate::stored::{Artifact, ArtifactFile, MissingMember, MissingReason};
 
 /// Maximum number of files that a single node verifies concurrently. Each takes about 5 MiB of buffers.
 const MAX_CONCURRENT_CHECKS: usize = 16;

@@ -3,9 +3,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::inventory::MissingMember;
 use crate::keep::StemCheck;
 use crate::ledger::LOST_LEDGER_ADVICE;
+use crate::stored::MissingMember;
 
 /// The result of `verify`.
 #[derive(Debug, Serialize, Deserialize)]

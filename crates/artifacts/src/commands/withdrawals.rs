@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use super::records::LedgerAdditions;
 use crate::cluster::LedgerSyncState;
-use crate::inventory::WITHDRAWN_WARNING;
 use crate::keep::Keeps;
 use crate::ledger::{Requester, SiteLedger, mirror_of};
+use crate::package::withdrawals::WITHDRAWN_WARNING;
 
 /// How long the client of a page waits for the note. A note that is lost is made again after the service's next answer.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,11 +6,11 @@ use straightway_mirrors::Family;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
 
-use super::artifact::{Artifact, MissingReason};
-use super::batch::ProbeBatch;
-use super::files::{FileContent, UnmeasuredFile, measure};
-use super::kept::{KeptRepositoryPath, RepositoryKeep, pointer_in};
-use super::repository::StoredRepository;
+use crate::stored::batch::ProbeBatch;
+use crate::stored::files::{FileContent, UnmeasuredFile, measure};
+use crate::stored::kept::{KeptRepositoryPath, RepositoryKeep, pointer_in};
+use crate::stored::repository::StoredRepository;
+use crate::stored::{Artifact, MissingReason};
 
 struct LossSearch<'a> {
     repository: &'a StoredRepository,

@@ -9,12 +9,12 @@ use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
 
-use super::artifact::{Artifact, ArtifactFile};
-use super::files::FileContent;
-use super::kept::pointer_in;
-use super::repository::StoredRepository;
 use super::service::Inventory;
-use super::tags::{recorded_target, tags_of_others};
+use crate::stored::files::FileContent;
+use crate::stored::kept::pointer_in;
+use crate::stored::repository::StoredRepository;
+use crate::stored::tags::{recorded_target, tags_of_others};
+use crate::stored::{Artifact, ArtifactFile};
 
 /// The cache purges and ledger changes needed to remove a set of artifacts.
 #[derive(Debug, Default)]

@@ -11,17 +11,18 @@ use straightway_proxy::probe::{
 };
 use straightway_proxy::route::KeyRouteResolver;
 
-use super::aliases::{AliasSearch, FoundAliases};
-use super::artifact::{Artifact, MIN_COMMIT_DIGITS};
-use super::batch::{ProbeBatch, read_document};
-use super::caches::SiteCaches;
-use super::files::FileContent;
-use super::kept::Holdings;
-use super::memory::WithdrawalMemory;
-use super::repository::StoredRepository;
-use super::tags::ObservedTagTargets;
-use super::withdrawals::WithdrawalSearch;
-use super::{images, losses, models, packages, tags};
+use super::losses;
+use crate::hub::aliases::{AliasSearch, FoundAliases};
+use crate::package::memory::WithdrawalMemory;
+use crate::package::withdrawals::WithdrawalSearch;
+use crate::stored::artifact::MIN_COMMIT_DIGITS;
+use crate::stored::batch::{ProbeBatch, read_document};
+use crate::stored::caches::SiteCaches;
+use crate::stored::files::FileContent;
+use crate::stored::repository::StoredRepository;
+use crate::stored::tags::{self, ObservedTagTargets};
+use crate::stored::{Artifact, Holdings};
+use crate::{hub, image, package};
 
 /// The number of repositories processed per batch, which bounds the file lists held in memory.
 const REPOSITORIES_PER_BATCH: usize = 128;
@@ -382,14 +383,14 @@ async fn list_versions(
     caches: &SiteCaches,
 ) -> Vec<Artifact> {
     let (mut versions, branch_commits, sightings) = match repository.preset.family() {
-        Family::Hub => models::list_versions(repository, batch).await,
+        Family::Hub => hub::versions::list_versions(repository, batch).await,
         Family::Image => (
-            images::list_versions(repository, batch).await,
+            image::versions::list_versions(repository, batch).await,
             BTreeMap::new(),
             ObservedTagTargets::default(),
         ),
         Family::Package(_) => (
-            packages::list_versions(repository, batch).await,
+            package::versions::list_versions(repository, batch).await,
             BTreeMap::new(),
             ObservedTagTargets::default(),
         ),

@@ -8,8 +8,8 @@ use straightway_ledger::{
 use straightway_mirrors::{ArtifactName, Family, HubRequest, is_commit};
 
 use super::views::versions_of;
-use crate::inventory::{Artifact, ArtifactFile};
 use crate::ledger::tag_owner;
+use crate::stored::{Artifact, ArtifactFile};
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
 const MIN_COMMIT_DIGITS: usize = 7;

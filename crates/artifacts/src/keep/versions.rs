@@ -8,8 +8,8 @@ use straightway_mirrors::ArtifactName;
 use super::messages::{HoldSummary, ReplicaShortage};
 use super::names::{is_same_repository, matches_artifact};
 use super::views::{end_ms, hold_summary, keep_name, versions_of};
-use crate::inventory::{Artifact, ArtifactFile, KeptResponse, KeptVersion};
 use crate::ledger::{DAMAGED_LEDGER, SiteLedger};
+use crate::stored::{Artifact, ArtifactFile, KeptResponse, KeptVersion};
 
 /// A view of the ledger for looking up whether and how long artifacts are kept.
 #[derive(Debug)]

@@ -11,10 +11,12 @@ use tokio::time::timeout;
 
 use super::scanner::{InventoryScanner, MAX_CONCURRENT_SCANS};
 use crate::error::KeepError;
-use crate::inventory::{AliasSearch, Artifact, Inventory, MissingMember};
+use crate::hub::aliases::AliasSearch;
+use crate::inventory::Inventory;
 use crate::keep::Keeps;
 use crate::ledger::{SiteLedger, time_allowance};
 use crate::proxy_slot::ProxySlot;
+use crate::stored::{Artifact, MissingMember};
 
 /// Timeout for an operator's inventory scan, including the wait for earlier scans.
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);

@@ -9,8 +9,9 @@ use straightway_proxy::RepositoryRecords;
 use straightway_proxy::transfer::BundleOperator;
 
 use crate::fault::KeepFault;
-use crate::inventory::{Artifact, Holdings, KeptVersion, block_on_task};
 use crate::keep::{ClientTrials, KeepStatus, KeptVersions, KeptView, TrialFailure, versions_of};
+use crate::stored::caches::block_on_task;
+use crate::stored::{Artifact, Holdings, KeptVersion};
 
 pub(super) struct NodeHoldings {
     view: Arc<KeptView>,

@@ -5,10 +5,13 @@ use straightway_proxy::probe::InventoryError;
 use tokio::sync::Semaphore;
 
 use super::holdings::NodeHoldings;
-use crate::inventory::{Inventory, MissingMember, SiteCaches, WithdrawalMemory};
+use crate::inventory::Inventory;
 use crate::keep::{KeepStatus, Keeps, KeptView};
 use crate::ledger::{SiteLedger, time_allowance};
+use crate::package::memory::WithdrawalMemory;
 use crate::proxy_slot::ProxySlot;
+use crate::stored::MissingMember;
+use crate::stored::caches::SiteCaches;
 
 /// Concurrency limit for inventory scans, applied separately to operators and to clients. Each scan uses one core, and memory for the keys
 /// that it selects.

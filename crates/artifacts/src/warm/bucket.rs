@@ -2,11 +2,11 @@
 use percent_encoding::percent_decode_str;
 use straightway_proxy::BucketObject;
 
-use super::error::WarmError;
-use super::listing::WantedResponse;
-use super::requests::{ClientRequest, WarmClient};
-use super::retry::RetryState;
-use super::selection::FileSelection;
+use crate::client::error::WarmError;
+use crate::client::listing::WantedResponse;
+use crate::client::requests::{ClientRequest, WarmClient};
+use crate::client::retry::RetryState;
+use crate::client::selection::FileSelection;
 
 /// Maximum number of bucket objects listed under one path.
 const MAX_OBJECTS: usize = 1_000_000;

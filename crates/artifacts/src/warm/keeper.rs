@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 
-use super::error::WarmError;
+use crate::client::error::WarmError;
 use crate::error::KeepError;
 use crate::keep::messages::{
     ChoiceQuery, KeepList, KeepRequest, KeptChoice, LeaseRequest, LeaseResponse,

@@ -3,7 +3,7 @@ use std::collections::HashSet;
 
 use straightway_mirrors::{Digest, Hasher};
 
-use super::error::WarmError;
+use crate::client::error::WarmError;
 
 /// Hashes a response body, and checks the result against the digests that a lock file allows.
 pub(super) struct HashCheck<'a> {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use straightway_proxy::explain::{CacheSpace, CheckReport};
 use straightway_proxy::{Reason, recommended_cache_size};
 
-use super::error::WarmError;
+use crate::client::error::WarmError;
 use crate::units::human_bytes;
 
 /// The cache capacity of the node or cluster, as reported by the node during `warm`.

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use straightway_ledger::TagChanges;
 
-use super::error::display_path;
+use crate::client::error::display_path;
 use crate::keep::messages::{KeepEnd, KeepSummary};
 use crate::units::human_bytes;
 

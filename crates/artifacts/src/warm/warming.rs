@@ -21,21 +21,22 @@ use straightway_proxy::explain::CheckReport;
 
 use self::item::WarmItem;
 use self::keeping::KeepLease;
-use super::error::WarmError;
-use super::indexes::IndexPlan;
+use super::bucket;
 use super::keeper::Keeper;
-use super::listing::{TargetLister, WantedResponse, WarmOptions};
-use super::observer::WarmObserver;
-use super::requests::{CacheOutcome, ClientRequest, WarmClient};
-use super::retry::RetryState;
 use super::room::SiteCapacity;
-use super::selection::FileSelection;
 use super::summary::WarmSummary;
-use super::target::WarmTarget;
-use super::transport::Transport;
-use super::{bucket, docker, huggingface, packages};
+use crate::client::error::WarmError;
+use crate::client::indexes::IndexPlan;
+use crate::client::listing::{TargetLister, WantedResponse, WarmOptions};
+use crate::client::observer::WarmObserver;
+use crate::client::requests::{CacheOutcome, ClientRequest, WarmClient};
+use crate::client::retry::RetryState;
+use crate::client::selection::FileSelection;
+use crate::client::target::WarmTarget;
+use crate::client::transport::Transport;
+use crate::hub::needs::ModelDependency;
 use crate::keep::messages::{ChoiceQuery, ChoiceRequest, KeepSummary, KeptChoice};
-use crate::needs::ModelDependency;
+use crate::{hub, image, package};
 
 /// Maximum number of download rounds. Later rounds refetch evicted files, which helps because the cache favours a file that returns soon
 /// after its eviction.
@@ -351,9 +352,9 @@ impl<'a> WarmRun<'a> {
             return Err(WarmError::unusable(&name.to_string(), "cannot be warmed by its name"));
         };
         name.version = Some(match kind.family() {
-            Family::Hub => huggingface::list(&mut lister, &name, selection).await?,
-            Family::Image => docker::list(&mut lister, &mut name).await?,
-            Family::Package(_) => packages::list(&mut lister, &name, locked_package).await?,
+            Family::Hub => hub::warm::list(&mut lister, &name, selection).await?,
+            Family::Image => image::warm::list(&mut lister, &mut name).await?,
+            Family::Package(_) => package::warm::list(&mut lister, &name, locked_package).await?,
         });
         for warning in &lister.warnings {
             self.observer.warn(&format!("{target} {warning}"));

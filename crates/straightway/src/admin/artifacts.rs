@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::Response;
 use straightway_artifacts::Requester;
 use straightway_artifacts::commands::KeptNames;
-use straightway_artifacts::inventory::Artifact;
+use straightway_artifacts::stored::Artifact;
 use straightway_mirrors::{ArtifactName, Family};
 use straightway_proxy::usage::{
     RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,

@@ -2,9 +2,9 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use straightway_artifacts::inventory::{Artifact, ArtifactFile, MissingReason};
 use straightway_artifacts::keep::KeptVersions;
 use straightway_artifacts::keep::messages::ReplicaShortage;
+use straightway_artifacts::stored::{Artifact, ArtifactFile, MissingReason};
 use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::probe::{LATEST_CLIENTS, PullClient, PullStats};

@@ -7,8 +7,8 @@ use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use straightway_artifacts::commands::{ArtifactRemoval, KeptNames};
-use straightway_artifacts::inventory::MissingReason;
 use straightway_artifacts::search::no_match_text;
+use straightway_artifacts::stored::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::probe::PullClient;
 

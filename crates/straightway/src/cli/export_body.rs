@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::{Buf as _, Bytes};
 use http::header::CONTENT_LENGTH;
-use straightway_artifacts::bundle::BundlePiece;
+use straightway_artifacts::stored::BundlePiece;
 use tokio::sync::mpsc;
 
 use super::bundled::BundleListing;

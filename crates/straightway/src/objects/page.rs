@@ -1,7 +1,7 @@
 //! A list of objects, page by page.
 use serde::Serialize;
 
-pub(crate) use straightway_artifacts::inventory::MissingMember;
+pub(crate) use straightway_artifacts::stored::MissingMember;
 use straightway_cache::ObjectMeta;
 
 /// One page of a listing of stored objects.

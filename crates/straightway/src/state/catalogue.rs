@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
-use straightway_artifacts::inventory::{Artifact, Inventory};
+use straightway_artifacts::inventory::Inventory;
 use straightway_artifacts::keep::KeptVersions;
+use straightway_artifacts::stored::Artifact;
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::probe::InventoryError;
 use tokio::sync::{Mutex, OwnedMutexGuard};

@@ -6,10 +6,10 @@ use straightway_mirrors::{ArtifactName, Family};
 
 use super::salvage;
 use crate::error::KeepError;
-use crate::inventory::{Artifact, MissingMember, MissingReason};
 use crate::keep::versions_of;
 use crate::ledger::{DAMAGED_LEDGER, SiteLedger};
 use crate::search::Finder;
+use crate::stored::{Artifact, MissingMember, MissingReason};
 
 /// Maximum number of cache scans for one artifact name. A scan is repeated if a concurrent command has changed which of the artifact's
 /// files are kept.

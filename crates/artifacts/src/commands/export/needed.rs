@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use straightway_mirrors::ArtifactName;
 
 use super::{ExportRequest, ExportSelection, Exporter, check_size};
-use crate::bundle::StoredReader;
 use crate::error::KeepError;
-use crate::inventory::Artifact;
-use crate::needs::{
+use crate::hub::needs::{
     DependencyCollector, MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency,
     is_configuration, unreadable_warning,
 };
+use crate::stored::Artifact;
+use crate::stored::reader::StoredReader;
 
 /// Finds the dependencies of the selected models, and adds them recursively if the request has `with_needed`. Returns warnings about
 /// dependencies that are left out.

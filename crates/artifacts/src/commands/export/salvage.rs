@@ -12,9 +12,9 @@ use straightway_mirrors::{Family, HubRequest};
 use straightway_proxy::keep::KeepablePath;
 use tokio::task::spawn_blocking;
 
-use crate::bundle::StoredReader;
-use crate::inventory::Artifact;
 use crate::ledger::DAMAGED_LEDGER;
+use crate::stored::Artifact;
+use crate::stored::reader::StoredReader;
 
 pub(super) const LOST_RECORDS_WARNING: &str = "the ledger is lost, so imported versions are described by their files. The last stored commit of a model gets main, \
     the only kept image of a repository gets its tags, and packages lack dates, dist-tags and requires-python. Each kept version of a reserved name counts as an own one, even if it came from the service; check versions and tags after the import, \

@@ -1,7 +1,7 @@
 //! The JSON request and response of `POST /api/prune`.
 use serde::{Deserialize, Serialize};
 
-use crate::inventory::MissingMember;
+use crate::stored::MissingMember;
 
 /// The rules that select versions to prune. If both `keep_last` and `unused_for_ms` are set, a version is removed only if neither rule
 /// retains it.

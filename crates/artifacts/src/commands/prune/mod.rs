@@ -3,7 +3,6 @@
 //! ```text
 //! survey (the facts) --> rules (a pure decision) --> the plan of a removal --> one change, which the ledger checks again
 //! ```
-mod bases;
 mod messages;
 mod rules;
 mod survey;
@@ -11,25 +10,26 @@ mod survey;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use bases::{AdapterVersion, NeededBases, as_adapter, find_needed_bases};
 use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
-use rules::PruneRules;
 use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Removal, VersionVector};
 use straightway_mirrors::{ArtifactName, Family, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::probe::{InventoryError, PullCoverage};
 use straightway_proxy::transfer::BundleOperator;
-use survey::PruneEvaluator;
 
 use super::remove::{named_discard, note_of, with_discards};
-use crate::bundle::StoredReader;
 use crate::error::KeepError;
-use crate::inventory::{Artifact, Inventory, RemovalPlan};
+use crate::hub::bases::{AdapterVersion, NeededBases, as_adapter, find_needed_bases};
+use crate::inventory::{Inventory, RemovalPlan};
 use crate::keep::Keeps;
 use crate::ledger::{Requester, SiteLedger};
 use crate::proxy_slot::ProxySlot;
 use crate::search::{Finder, no_match_text};
+use crate::stored::Artifact;
+use crate::stored::reader::StoredReader;
+use rules::PruneRules;
+use survey::PruneEvaluator;
 
 /// Maximum number of retries after a concurrent command has invalidated the prune plan.
 const MAX_RETRIES: usize = 2;

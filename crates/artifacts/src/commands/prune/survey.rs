@@ -9,11 +9,12 @@ use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ArtifactName, Family, PackageKind, ReleaseTable};
 
-use super::bases::{BaseNeed, NeededBases};
 use super::messages::{PruneReason, PruneRow};
 use super::rules::{PruneRules, VersionFacts, VersionPriority};
-use crate::inventory::{Artifact, Inventory, LastPulls};
+use crate::hub::bases::{BaseNeed, NeededBases};
+use crate::inventory::{Inventory, LastPulls};
 use crate::ledger::SiteLedger;
+use crate::stored::Artifact;
 
 /// The inputs for deciding which versions to prune among the repositories of one mirror kind.
 pub(super) struct PruneEvaluator<'a> {

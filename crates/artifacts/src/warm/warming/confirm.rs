@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::FutureExt as _;
 
 use super::{WarmItem, WarmRun};
-use crate::warm::error::{WarmError, display_path};
-use crate::warm::requests::{ClientRequest, ResponseSummary};
-use crate::warm::target::WarmTarget;
+use crate::client::error::{WarmError, display_path};
+use crate::client::requests::{ClientRequest, ResponseSummary};
+use crate::client::target::WarmTarget;
 
 impl WarmRun<'_> {
     /// Checks which of the fetched responses are actually in the cache.

@@ -2,10 +2,10 @@
 use http::Method;
 
 use super::{WarmItem, WarmRun};
-use crate::warm::error::WarmError;
-use crate::warm::listing::WantedResponse;
+use crate::client::error::WarmError;
+use crate::client::listing::WantedResponse;
+use crate::client::requests::{CacheOutcome, ClientRequest, ResponseSummary};
 use crate::warm::locked::HashCheck;
-use crate::warm::requests::{CacheOutcome, ClientRequest, ResponseSummary};
 
 impl WarmRun<'_> {
     /// Fetches an item, and its alias path if any. Each request has its own retries, so that a failed alias repeats no download.

@@ -2,9 +2,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::WarmRun;
-use crate::warm::error::WarmError;
-use crate::warm::indexes::IndexPlan;
-use crate::warm::target::WarmTarget;
+use crate::client::error::WarmError;
+use crate::client::indexes::IndexPlan;
+use crate::client::target::WarmTarget;
 
 impl WarmRun<'_> {
     /// Makes the run's [`IndexPlan`]. Fails the packages that may be looked up nowhere, with one error for each unknown index.

@@ -2,8 +2,8 @@
 
 use straightway_proxy::Reason;
 
-use crate::warm::listing::WantedResponse;
-use crate::warm::requests::CacheOutcome;
+use crate::client::listing::WantedResponse;
+use crate::client::requests::CacheOutcome;
 
 /// A response that one or more targets need.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]

@@ -13,13 +13,13 @@ use tokio::time::{sleep, timeout};
 
 use super::needed::dependency_owner;
 use super::{WarmItem, WarmRun};
+use crate::client::error::{WarmError, display_path};
+use crate::client::target::WarmTarget;
 use crate::keep::RENEWAL_INTERVAL;
 use crate::keep::messages::{
     KeepList, KeepRequest, KeepSummary, LeaseRequest, MAX_REQUEST_BYTES, WantedFile, WantedKeep,
 };
-use crate::warm::error::{WarmError, display_path};
 use crate::warm::keeper::{KeepDuration, Keeper};
-use crate::warm::target::WarmTarget;
 
 /// How long the end of a run waits for the release of its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);

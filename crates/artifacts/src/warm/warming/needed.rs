@@ -7,13 +7,13 @@ use futures_util::FutureExt as _;
 use straightway_mirrors::{ArtifactName, HubRequest};
 
 use super::{TargetState, WarmItem, WarmRun};
-use crate::needs::{
+use crate::client::error::WarmError;
+use crate::client::requests::CacheOutcome;
+use crate::client::target::WarmTarget;
+use crate::hub::needs::{
     DependencyCollector, MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency,
     unreadable_warning,
 };
-use crate::warm::error::WarmError;
-use crate::warm::requests::CacheOutcome;
-use crate::warm::target::WarmTarget;
 
 /// The result of reading the configurations of one model.
 #[derive(Default)]

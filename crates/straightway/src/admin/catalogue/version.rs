@@ -3,9 +3,9 @@ use std::time::Duration;
 
 use http::{HeaderMap, Uri};
 use serde::Serialize;
-use straightway_artifacts::commands::ModelCard;
-use straightway_artifacts::inventory::Artifact;
+use straightway_artifacts::hub::ModelCard;
 use straightway_artifacts::keep::messages::HoldSummary;
+use straightway_artifacts::stored::Artifact;
 use straightway_mirrors::Family;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::Semaphore;

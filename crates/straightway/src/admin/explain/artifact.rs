@@ -1,5 +1,5 @@
 //! Picks the file by which `explain` describes an artifact: a lost or missing file if there is one, and otherwise the largest.
-use straightway_artifacts::inventory::{Artifact, MissingReason};
+use straightway_artifacts::stored::{Artifact, MissingReason};
 use straightway_mirrors::ArtifactName;
 
 use crate::artifacts::lookup::no_match_error;

@@ -3,7 +3,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use http::Method;
-use straightway_artifacts::inventory::Artifact;
+use straightway_artifacts::stored::Artifact;
 use straightway_mirrors::ArtifactName;
 use straightway_s3::{
     ErrorCode, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope, S3Error,

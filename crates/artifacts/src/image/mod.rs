@@ -1,0 +1,11 @@
+//! What only container images need.
+//!
+//! | file | job |
+//! |---|---|
+//! | `versions.rs` | derives the stored images from the keys of a repository |
+//! | `warm.rs`, `kept_platforms.rs` | list the responses that clients need for an image |
+//! | `layout.rs` | describes an image for a bundle or a record |
+mod kept_platforms;
+pub(crate) mod layout;
+pub(crate) mod versions;
+pub(crate) mod warm;
