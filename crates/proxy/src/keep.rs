@@ -172,7 +172,11 @@ impl KeepablePath {
     pub fn try_without_service<'a>(&'a self, proxy: &'a Proxy) -> BoxFuture<'a, TrialOutcome> {
         Box::pin(async move {
             let Some(located) = &self.located else { return TrialOutcome::MayNeedLogin };
-            proxy.mirrors.try_without_service(&self.route, &self.uri, located, &self.stem()).await
+            proxy
+                .mirrors
+                .trials
+                .try_without_service(&self.route, &self.uri, located, &self.stem())
+                .await
         })
     }
 

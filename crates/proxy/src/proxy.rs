@@ -28,12 +28,12 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestPrediction, check};
 use crate::logged::LoggedResult as _;
-use crate::mirror::audits;
+use crate::mirror::audits::UNREADABLE_AUDIT_MESSAGE;
 use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::document_reader::DocumentError;
 use crate::mirror::for_buckets::StoredFileFilter;
 use crate::mirror::hot::MirrorHit;
-use crate::mirror::lfs::{self, ReadOnlyClient};
+use crate::mirror::lfs::ReadOnlyClient;
 use crate::mirror::local::{answer_without_origin, refuse};
 use crate::mirror::page_spans::PageSpanCache;
 use crate::mirror::pulls::PullTable;
@@ -87,8 +87,8 @@ impl Proxy {
         let commit_pins = CommitPins::new(cluster.clone());
         let bodies = BodyService::new(OriginService::new(clients, cluster), store);
         let cache = Arc::new(HttpCache::new(bodies));
-        let mirrors = Arc::new(MirrorService::new(cache.clone()));
-        let xet = XetService::new(mirrors.clone());
+        let mirrors = MirrorService::new(cache.clone());
+        let xet = XetService::new(mirrors.entries.clone(), mirrors.server.clone());
         Self {
             routes: ArcSwap::from_pointee(routes),
             routes_lock: parking_lot::Mutex::default(),
@@ -145,7 +145,7 @@ impl Proxy {
         if let Some(hit) = self.cache.find_hot(&self.routes, request, is_https) {
             return Some((hit, None));
         }
-        let (hit, mirror_hit) = self.mirrors.find_hot(&self.routes, request, is_https)?;
+        let (hit, mirror_hit) = self.mirrors.hot.find_hot(&self.routes, request, is_https)?;
         Some((hit, Some(mirror_hit)))
     }
 
@@ -182,7 +182,7 @@ impl Proxy {
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
         if !request.route.neighbours.stricter.is_empty()
-            && self.mirrors.reaches_own_file_of_other(request).boxed().await
+            && self.mirrors.own_names.reaches_own_file_of_other(request).boxed().await
         {
             let mut absence = ProxyResponse::no_content(request);
             *absence.head.status_mut() = http::StatusCode::NOT_FOUND;
@@ -248,7 +248,7 @@ impl Proxy {
                 Some(preset) => {
                     let mut response =
                         self.mirrors.serve(request, preset, StepSource::Origin).await?;
-                    self.mirrors.present(request, &mut response).await?;
+                    self.mirrors.presenter.present(request, &mut response).await?;
                     Ok(response)
                 }
                 None => self.cache.bypass(request, forward_reason, extensions).await,
@@ -268,17 +268,19 @@ impl Proxy {
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
             if request.headers.contains_key(BUNDLE_CALL_HEADER) {
-                return Ok(handle_member_call(&self.mirrors, request, body).boxed().await);
+                return Ok(handle_member_call(&self.mirrors.entries, request, body).boxed().await);
             }
             if let Some(response) = answer_without_origin(request, true) {
                 return Ok(response);
             }
-            if self.mirrors.is_about_own_name(request).await {
+            if self.mirrors.own_names.is_about_own_name(request).await {
                 let result =
                     self.mirrors.answer_own_name(request, Some(body), StepSource::Cache).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
-            if let Some(refusal) = self.mirrors.refusal_of_upload(request, &extensions).await {
+            if let Some(refusal) =
+                self.mirrors.own_names.refusal_of_upload(request, &extensions).await
+            {
                 return refusal;
             }
             if matches!(request.method, http::Method::GET | http::Method::HEAD)
@@ -292,13 +294,13 @@ impl Proxy {
             if let Some(ReadOnlyPost::LfsBatch(repository)) = post
                 && request.family() == Some(Family::Hub)
             {
-                match lfs::answer_batch(&self.mirrors, request, repository, body).boxed().await {
+                match self.mirrors.calls.lfs.answer_batch(request, repository, body).boxed().await {
                     Ok(response) => return Ok(response),
                     Err(upload) => body = upload,
                 }
             }
             if is_query(request) {
-                let result = self.mirrors.query_with_fallback(request, body).await;
+                let result = self.mirrors.hub.query_with_fallback(request, body).await;
                 return result.map_err(|error| self.refine_error(request, error));
             }
             let lacks_login =
@@ -307,19 +309,20 @@ impl Proxy {
                 return refuse(request, NO_LOGIN_MESSAGE);
             }
             let mut request = request.clone();
-            if self.mirrors.filters_audit(&request) {
-                let Some(filtered) = self.mirrors.without_own_names(&request, body).await else {
-                    return refuse(&request, audits::UNREADABLE_MESSAGE);
+            if self.mirrors.own_names.filters_audit(&request) {
+                let Some(filtered) = self.mirrors.own_names.without_own_names(&request, body).await
+                else {
+                    return refuse(&request, UNREADABLE_AUDIT_MESSAGE);
                 };
                 (request, body) = filtered;
             }
             let request = &request;
-            let body = self.mirrors.watch_for_audit(request, body);
+            let body = self.mirrors.packages.installs.watch_for_audit(request, body);
             if let Some(post) = post
                 && (extensions.get::<ReadOnlyClient>().is_some()
                     || lacks_login && post != ReadOnlyPost::Plain)
             {
-                return self.mirrors.forward_for_reader(request, post, body).boxed().await;
+                return self.mirrors.calls.forward_for_reader(request, post, body).boxed().await;
             }
             self.cache.forward(self.routes.load_full(), request, body, extensions).await
         })
@@ -333,7 +336,7 @@ impl Proxy {
 
     /// A handle that stores and reads files for one import or export.
     pub fn holders(&self) -> HolderClient {
-        HolderClient::new(&self.mirrors)
+        HolderClient::new(&self.mirrors.entries)
     }
 
     /// Selects the mirror for an import or export. If `operator` names a mirror, that mirror is used. Otherwise the candidates are the
@@ -345,7 +348,12 @@ impl Proxy {
         kind: RecordKind,
         path: Option<&str>,
     ) -> Result<TransferMirror, TransferError> {
-        TransferMirror::find((&self.mirrors, &self.routes.load_full()), operator, kind, path)
+        TransferMirror::find(
+            (&self.mirrors.entries, &self.routes.load_full()),
+            operator,
+            kind,
+            path,
+        )
     }
 
     /// Predicts how this `GET` would be answered now.
@@ -404,7 +412,7 @@ impl Proxy {
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, Result<(Response<Bytes>, CacheResult), DocumentError>> {
         Box::pin(async move {
-            self.mirrors.read_document(request).await.map_err(|error| match error {
+            self.mirrors.buckets.read_document(request).await.map_err(|error| match error {
                 DocumentError::Proxy(error) => self.refine_error(request, error).into(),
                 other => other,
             })
@@ -427,7 +435,7 @@ impl Proxy {
         &'a self,
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, Option<StoredFileFilter>> {
-        Box::pin(self.mirrors.stored_file_filter(request))
+        Box::pin(self.mirrors.buckets.stored_file_filter(request))
     }
 
     /// Returns the table that records which commit of a model's branch each S3 client is pinned to.
@@ -446,7 +454,7 @@ impl Proxy {
     /// Returns the table that remembers the first and last path on each page of a model hub's file list. S3 list requests use it to skip
     /// pages.
     pub fn page_spans(&self) -> &PageSpanCache {
-        &self.mirrors.page_spans
+        &self.mirrors.buckets.page_spans
     }
 
     /// Returns a handle that answers the artifact inventory's queries about this node's cache.
@@ -492,7 +500,7 @@ impl Proxy {
                 ProxyCall::CommitPin(call) => self.commit_pins.handle_member_call(call),
                 ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(*sums),
                 ProxyCall::Index(note) => {
-                    self.mirrors.index_versions.handle_member_call(&note);
+                    self.mirrors.packages.indexes.index_versions.handle_member_call(&note);
                     Ok(Value::Null)
                 }
                 ProxyCall::XetLedger(page) => self.xet.handle_member_call(*page),

@@ -102,7 +102,7 @@ pub(crate) async fn check(
     mirrors: &Arc<MirrorService>,
     request: &Arc<ProxyRequest>,
 ) -> CheckReport {
-    let bodies = &mirrors.bodies;
+    let bodies = &mirrors.entries.bodies;
     let started_at = Instant::now();
     let visit = WarmCheck::new(mirrors, started_at + STORE_TIMEOUT);
     let check_future = async {
@@ -160,12 +160,12 @@ pub(crate) async fn can_serve(
     if result.is_ok_and(|response| response.head.status().as_u16() < 400) {
         return Some(true);
     }
-    let sees_all_caches = !mirrors.store.is_stalled()
-        && !visit.has_silent_owner.load(Relaxed)
-        && mirrors
-            .bodies
-            .members()
-            .is_none_or(|members| members.is_surely_current() && !members.has_unreachable_member());
+    let sees_all_caches =
+        !mirrors.entries.store.is_stalled()
+            && !visit.has_silent_owner.load(Relaxed)
+            && mirrors.entries.bodies.members().is_none_or(|members| {
+                members.is_surely_current() && !members.has_unreachable_member()
+            });
     sees_all_caches.then_some(false)
 }
 
@@ -205,9 +205,9 @@ impl WarmCheck {
             .as_ref()
             .map(|mirror_request| mirror_request.located.resource.form);
         let is_file = !matches!(form, Some(StorageForm::Document(_)));
-        let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
+        let is_kept = is_file && self.mirrors.entries.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
-        let bodies = &self.mirrors.bodies;
+        let bodies = &self.mirrors.entries.bodies;
         self.has_wrong_digest.fetch_or(bodies.had_corrupt_delivery(request), Relaxed);
         let response = match self
             .find_at_owner(request)
@@ -232,7 +232,7 @@ impl WarmCheck {
         &self,
         request: &ProxyRequest,
     ) -> Result<Option<CheckedResponse>, MemberError> {
-        let origins = &self.mirrors.origins;
+        let origins = &self.mirrors.entries.origins;
         let Some(members) = origins.members_for(request) else { return Ok(None) };
         let member = members.owner_name(request.placement_key());
         if member.is_none() {
@@ -253,14 +253,14 @@ impl WarmCheck {
     }
 
     async fn find_locally(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
-        let cache = &self.mirrors.cache;
-        let bodies = &self.mirrors.bodies;
+        let cache = &self.mirrors.entries.cache;
+        let bodies = &self.mirrors.entries.bodies;
         let store = bodies.store.uncounted();
         loop {
             // Check the in-flight table before the cache. In the other order, both checks would miss a write that finishes between them.
             let mut is_in_flight = bodies.in_flight.contains(request.key());
             let is_past_deadline = Instant::now() >= self.write_deadline;
-            if self.mirrors.is_prefetching_for_warm(request) && !is_past_deadline {
+            if self.mirrors.prefetcher.is_prefetching_for_warm(request) && !is_past_deadline {
                 sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -304,7 +304,7 @@ impl WarmCheck {
 
     /// Whether the body of `entry` is striped (spread across cluster members) and every slice is stored on some member.
     async fn is_on_members(&self, request: &ProxyRequest, entry: &StoredResponse) -> bool {
-        let cache = &self.mirrors.cache;
+        let cache = &self.mirrors.entries.cache;
 
         let Some(body) = cache.striped_body(entry) else {
             return false;
@@ -334,8 +334,8 @@ impl DryRun for WarmCheck {
             }
             let method = if needs_body { request.method.clone() } else { Method::HEAD };
             let subrequest = Arc::new(request.subrequest(method, headers));
-            let cache = &self.mirrors.cache;
-            let purge_count = self.mirrors.bodies.in_flight.purge_count();
+            let cache = &self.mirrors.entries.cache;
+            let purge_count = self.mirrors.entries.bodies.in_flight.purge_count();
             let response = cache.get(&subrequest, Extensions::new).await?;
             // Only the owner stores the new answer to a login, so this member's replica of a kept branch may still name the former commit.
             let etag = CheckedResponse::from_headers(response.head.headers()).etag;

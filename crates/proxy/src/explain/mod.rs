@@ -36,7 +36,7 @@ pub(crate) struct RequestExplainer<'a> {
 
 impl<'a> RequestExplainer<'a> {
     pub(crate) fn new(mirrors: &'a Arc<MirrorService>) -> Self {
-        Self { mirrors, bodies: &mirrors.bodies }
+        Self { mirrors, bodies: &mirrors.entries.bodies }
     }
 
     /// Predicts how this `GET` would be answered now.
@@ -81,8 +81,12 @@ impl<'a> RequestExplainer<'a> {
     }
 
     async fn explain_locally(&self, request: &ProxyRequest) -> RequestPrediction {
-        let candidate =
-            self.mirrors.cache.look_up_in(&self.bodies.store.uncounted(), request, true).await;
+        let candidate = self
+            .mirrors
+            .entries
+            .cache
+            .look_up_in(&self.bodies.store.uncounted(), request, true)
+            .await;
         let last_unstored = self.bodies.refusals.last(request);
         let mut finding = match LookupDecision::decide(request, &candidate, |_| {}) {
             LookupDecision::Serve(_, result) => {
@@ -97,7 +101,11 @@ impl<'a> RequestExplainer<'a> {
             },
             LookupDecision::Fetch(stale, _) if request.route.settings.offline => {
                 match stale.and_then(|stale| {
-                    self.mirrors.cache.grant_in_outage(request, &stale, Failure::Unreachable)
+                    self.mirrors.entries.cache.grant_in_outage(
+                        request,
+                        &stale,
+                        Failure::Unreachable,
+                    )
                 }) {
                     Some(_) => self.prediction(
                         request,
@@ -123,9 +131,10 @@ impl<'a> RequestExplainer<'a> {
         finding.stored = (candidate.response.as_ref())
             .map(|response| stored::describe(&self.bodies.store, request, response, candidate.now));
         let entry = candidate.response.as_ref().and_then(CachedResponse::entry);
-        if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(entry)) {
+        if let Some(body) = entry.and_then(|entry| self.mirrors.entries.cache.striped_body(entry)) {
             let held_slices = self
                 .mirrors
+                .entries
                 .cache
                 .query_held_slices(request, &body.head, body.stripe_layout())
                 .await;
@@ -160,7 +169,12 @@ impl<'a> RequestExplainer<'a> {
     /// Whether a mirror would serve `stale` because recent requests to its origin have failed.
     fn would_serve_stale(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
         self.is_in_outage(request)
-            && self.mirrors.cache.grant_in_outage(request, stale, Failure::Unreachable).is_some()
+            && self
+                .mirrors
+                .entries
+                .cache
+                .grant_in_outage(request, stale, Failure::Unreachable)
+                .is_some()
     }
 
     fn is_in_outage(&self, request: &ProxyRequest) -> bool {

@@ -85,7 +85,7 @@ impl DryRun for ExplainDryRun {
                 let subrequest =
                     Arc::new(request.subrequest(request.method.clone(), request.headers.clone()));
                 let ProxyResponse { head, body, .. } =
-                    self.mirrors.cache.get(&subrequest, Extensions::new).await?;
+                    self.mirrors.entries.cache.get(&subrequest, Extensions::new).await?;
                 *response.head.headers_mut() = head.into_parts().0.headers;
                 response.body = body;
             }

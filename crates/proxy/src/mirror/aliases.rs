@@ -4,15 +4,14 @@ use http::{HeaderValue, Response, StatusCode};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{HubRepository, HubRequest};
 
-use super::reader::MirrorReader;
-use super::recorded::RecordReader;
-use super::visit::known::to_stale_response;
+use super::hub_reader::HubReader;
+use super::response::to_stale_response;
 use crate::cache::response::ProxyResponse;
 
 const NO_REPOSITORY: &str =
     "this names a file or folder of a repository without an owner, and no stored repository";
 
-impl MirrorReader<'_> {
+impl HubReader<'_> {
     /// Redirects a request for a model's alias to the model's real name. Returns `None` if the name is not an alias, or if this client may
     /// not read the model.
     pub(super) async fn redirect_of_alias(self, request: &HubRequest) -> Option<ProxyResponse> {
@@ -45,7 +44,7 @@ impl MirrorReader<'_> {
     /// first treats `gpt2/config.json` as a repository, and tries `gpt2` only after this 404.
     pub(super) async fn not_found_if_entry(self, request: &HubRequest) -> Option<ProxyResponse> {
         let (ownerless_request, entry) = request.without_owner()?;
-        if !RecordReader::load_for_model(self, &request.repository).await?.all().is_empty() {
+        if !self.records(&request.repository).await?.all().is_empty() {
             return None;
         }
         let model =
@@ -53,7 +52,7 @@ impl MirrorReader<'_> {
         let has_entry = |record: &ArtifactRecord| {
             record.files.iter().any(|file| file.name.split('/').next() == Some(entry))
         };
-        if !RecordReader::load_for_model(self, &model).await?.may_see_any(has_entry).await {
+        if !self.records(&model).await?.may_see_any(has_entry).await {
             return None;
         }
         let mut not_found = self.client_request.preset()?.absence(&model.api_path(), NO_REPOSITORY);
@@ -63,9 +62,8 @@ impl MirrorReader<'_> {
 
     async fn model_with_alias(self, request: &HubRequest) -> Option<HubRepository> {
         // Never redirect a name that has its own artifact records. Every redirect target has records, so redirects cannot loop.
-        let alias_records = RecordReader::load_for_model(self, &request.repository)
-            .await
-            .filter(|records| records.all().is_empty())?;
+        let alias_records =
+            self.records(&request.repository).await.filter(|records| records.all().is_empty())?;
         let versions = alias_records
             .source
             .versions_with_alias(&alias_records.name, &self.client_request.route.root()?);
@@ -76,8 +74,7 @@ impl MirrorReader<'_> {
         // reported, if any.
         let last_resolved = Box::pin(self.resolve_stored_revision(request)).await;
         for (name, version) in versions.into_iter().rev() {
-            let records =
-                RecordReader::load_for_model(self, &HubRepository::from_name(&name)).await?;
+            let records = self.records(&HubRepository::from_name(&name)).await?;
             if last_resolved.as_ref().is_none_or(|(_, commit)| records.has_version(commit))
                 && let Some(record) = records.version(&version).await
             {

@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::lfs::{read_all, to_request_body};
-use super::service::MirrorService;
+use super::own_names::OwnNames;
+use super::request_body::{read_all, to_request_body};
 use crate::request::ProxyRequest;
 use crate::upstream::RequestBody;
 
@@ -19,9 +19,9 @@ use crate::upstream::RequestBody;
 const MAX_FILTERED_BYTES: usize = 16 << 20;
 /// Limits the audits that are unpacked at once, because a few KB of gzip can stand for the longest one.
 static UNPACKING: Semaphore = Semaphore::const_new(4);
-pub(crate) const UNREADABLE_MESSAGE: &str = "this mirror has own names, which it leaves out of audits, so an audit must be JSON of at most 16 MiB, plain or in gzip; if it is, the node was busy, so send it again";
+pub(crate) const UNREADABLE_AUDIT_MESSAGE: &str = "this mirror has own names, which it leaves out of audits, so an audit must be JSON of at most 16 MiB, plain or in gzip; if it is, the node was busy, so send it again";
 
-impl MirrorService {
+impl OwnNames {
     /// Whether `request` is an audit that may have to be filtered.
     pub(crate) fn filters_audit(&self, request: &ProxyRequest) -> bool {
         let path = request.original.path_and_query.path();

@@ -8,8 +8,8 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use straightway_mirrors::{DocumentFilter, Rewrite, Rewriter};
 
 use super::coding::{MIN_COMPRESSED_BYTES, label_gzip};
+use super::entry_cache::MirrorEntries;
 use super::links::link_map;
-use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parse_header;
 use crate::upstream::{BodyFilter, OriginBody, OriginError};
@@ -38,7 +38,7 @@ pub(super) fn prepare(headers: &mut HeaderMap) {
 /// `request_etag` is the request's original `If-None-Match` value, before [`prepare`] changed it. A 304 response gets that value as its
 /// `ETag`. `resumed_coding` is the coding of the body that this response is to continue.
 pub(super) async fn receive(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     rewrite: Option<Rewrite>,
     request_etag: Option<HeaderValue>,
@@ -75,7 +75,7 @@ pub(super) async fn receive(
     let to_gzip = match resumed_coding {
         _ if head.status != StatusCode::OK => false,
         Some(coding) => coding == "gzip",
-        None => is_long && mirrors.may_store_gzip().await,
+        None => is_long && entries.may_store_gzip().await,
     };
     let filter = match (is_gzip, rewriter, to_gzip) {
         (false, None, false) => return Ok(Response::from_parts(head, body)),

@@ -7,24 +7,26 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{HubQuery, HubRepository, HubRequest, ListingScanner};
 
-use super::document_reader::{DocumentError, MAX_DESCRIPTION_BYTES};
-use super::lists::ACCEPT_TABLE;
+use super::document_reader::{DocumentError, DocumentReader, MAX_DESCRIPTION_BYTES};
+use super::entry_cache::MirrorEntries;
+use super::hub_reader::{Hub, HubReader};
+use super::media_type::ACCEPT_TABLE;
+use super::page_spans::PageSpanCache;
 use super::reader::{MirrorReader, NodePath};
-use super::recorded::RecordReader;
-use super::service::MirrorService;
+use super::server::{ServerHandle, Stage};
 use super::steps::StepSource;
 use super::tables::RecordTable;
 use super::visit::known::NameKeys;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, parse_header};
+use crate::request::mirrored::parse_header;
 use crate::route::spelling;
 
 /// Rules out most unstored files of a commit without reading the disk, because a node may have only a few files of a huge dataset.
 #[derive(Debug)]
 pub struct StoredFileFilter {
-    mirrors: Arc<MirrorService>,
+    entries: Arc<MirrorEntries>,
     record: Option<Arc<RecordTable>>,
     names: NameKeys,
     revisions: Vec<String>,
@@ -41,20 +43,20 @@ impl StoredFileFilter {
     /// Whether the file is kept as a part of this commit, even if it is lost.
     pub fn is_kept(&self, path: &str) -> bool {
         let key = format!("{}{}", self.commit_prefix, spelling::path(&encoded_path(path)));
-        !self.is_omitted(path) && self.mirrors.store.is_kept_anywhere(&key)
+        !self.is_omitted(path) && self.entries.store.is_kept_anywhere(&key)
     }
 
     /// Whether the file is worth a call of [`Proxy::can_serve`](crate::Proxy::can_serve).
     pub fn may_be_stored(&self, path: &str) -> bool {
         // A member does not know the keys of the others, and a record may spell the repository in another case.
-        if self.mirrors.members().is_some() || self.record.is_some() && !self.is_omitted(path) {
+        if self.entries.members().is_some() || self.record.is_some() && !self.is_omitted(path) {
             return true;
         }
         let NameKeys { prefix, suffixes } = &self.names;
         let has_name = |file: &str| {
             self.revisions.iter().any(|revision| {
                 suffixes.iter().any(|suffix| {
-                    self.mirrors.store.may_contain(&format!("{prefix}{revision}/{file}{suffix}"))
+                    self.entries.store.may_contain(&format!("{prefix}{revision}/{file}{suffix}"))
                 })
             })
         };
@@ -65,11 +67,31 @@ impl StoredFileFilter {
     }
 }
 
-impl MirrorService {
+/// Reads a hub's documents and files for S3 clients.
+#[derive(Debug)]
+pub(crate) struct BucketReader {
+    entries: Arc<MirrorEntries>,
+    hub: Arc<Hub>,
+    server: ServerHandle,
+    document_reader: DocumentReader,
+    pub(crate) page_spans: PageSpanCache,
+}
+
+impl BucketReader {
+    pub(super) fn new(entries: Arc<MirrorEntries>, hub: Arc<Hub>, server: ServerHandle) -> Self {
+        Self {
+            entries,
+            hub,
+            server,
+            document_reader: DocumentReader::new(),
+            page_spans: PageSpanCache::default(),
+        }
+    }
+
     /// Reads a model hub's metadata document, such as a file list, into memory through the cache. Implements
     /// [`Proxy::read_document`](crate::Proxy::read_document).
     pub(crate) async fn read_document(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
     ) -> Result<(Response<Bytes>, CacheResult), DocumentError> {
         let preset = client_request.preset().ok_or(ProxyError::NotStored)?;
@@ -89,7 +111,7 @@ impl MirrorService {
         request.client.takes_mapped = false;
         request.headers.remove(ACCEPT_ENCODING);
         let ProxyResponse { head, body, result } =
-            self.serve_client(&Arc::new(request), preset).await?;
+            self.server.serve_from(Stage::Client, &Arc::new(request), preset).await?;
         // In a bucket, a folder that does not exist is empty. The root must exist, and so must a later page, which is no `Tree`.
         let is_subfolder =
             matches!(&question, Some(HubQuery::Tree { folder, .. }) if !folder.is_empty());
@@ -115,61 +137,47 @@ impl MirrorService {
 
     /// Implements [`Proxy::stored_file_filter`](crate::Proxy::stored_file_filter).
     pub(crate) async fn stored_file_filter(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
     ) -> Option<StoredFileFilter> {
         let reader = self.bucket_reader(client_request);
         let HubRequest { repository, revision, .. } = hub_request(reader)?;
         let mut record = None;
         let mut recorded_name = repository.clone();
-        if let Some(records) = RecordReader::load_for_model(reader, &repository).await
+        if let Some(records) = reader.records(&repository).await
             && let Some(version) = records.version(&revision).await
         {
             record = records.table(&version.artifact).await;
             recorded_name = HubRepository::from_name(&version.artifact.repository);
         }
         let names = NameKeys::new(reader, &repository)?;
-        let revisions = names.revisions(&self.store, Some(&revision)).await;
+        let revisions = names.revisions(&self.entries.store, Some(&revision)).await;
         let commit_prefix = format!("{}{revision}/", NameKeys::new(reader, &recorded_name)?.prefix);
-        Some(StoredFileFilter { mirrors: self.clone(), record, names, revisions, commit_prefix })
-    }
-
-    /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements
-    /// [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).
-    pub(crate) async fn is_stored_for_all(self: &Arc<Self>, client_request: &ProxyRequest) -> bool {
-        let reader = self.bucket_reader(client_request);
-        let Some(path) = requested_path(reader) else { return false };
-        // The entries of an own model are also in the cache of a route that does not serve it.
-        if !client_request.route.neighbours.stricter.is_empty()
-            && self.is_about_own_name(client_request).await
-        {
-            let answer = self.answer_own_name(client_request, None, StepSource::Cache).await;
-            return answer.is_ok_and(|response| response.head.status().is_success());
-        }
-        client_request.route.refusal(&client_request.original.path_and_query, false).is_none()
-            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+        Some(StoredFileFilter {
+            entries: self.entries.clone(),
+            record,
+            names,
+            revisions,
+            commit_prefix,
+        })
     }
 
     /// S3 clients have no login at the hub, so their reader is anonymous.
-    fn bucket_reader<'a>(
-        self: &'a Arc<Self>,
-        client_request: &'a ProxyRequest,
-    ) -> MirrorReader<'a> {
-        MirrorReader {
-            mirrors: self,
+    pub(super) fn bucket_reader<'a>(&'a self, client_request: &'a ProxyRequest) -> HubReader<'a> {
+        self.hub.reader(MirrorReader::at_origin(
+            &self.entries,
             client_request,
-            host: None,
-            credentials: None,
-            source: &StepSource::Cache,
-        }
+            None,
+            &StepSource::Cache,
+        ))
     }
 }
 
-fn requested_path(reader: MirrorReader<'_>) -> Option<NodePath> {
+pub(super) fn requested_path(reader: HubReader<'_>) -> Option<NodePath> {
     let request = reader.client_request;
     reader.locate(request.original.path_and_query.as_str().strip_prefix(request.route_path())?)
 }
 
-fn hub_request(reader: MirrorReader<'_>) -> Option<HubRequest> {
+fn hub_request(reader: HubReader<'_>) -> Option<HubRequest> {
     HubRequest::of(reader.client_request.preset()?, &requested_path(reader)?.located.place)
 }

@@ -9,10 +9,10 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Response, Sta
 use straightway_caching::CACHE_STATUS;
 use straightway_mirrors::{Digest, Family};
 
+use super::entry_cache::MirrorEntries;
 use super::fields::CONTENT_HEADERS;
 use super::keys::{self, select_headers};
 use super::reader::{MirrorReader, NodePath};
-use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId,
@@ -26,12 +26,12 @@ const PER_RESPONSE_HEADERS: [HeaderName; 5] =
 
 /// Answers the request for a name entry with `headers`, which the node has derived without the service.
 pub(super) async fn name_response(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     request: &ProxyRequest,
     mut headers: HeaderMap,
 ) -> Response<OriginBody> {
     headers.insert(CONTENT_LENGTH, 0.into());
-    Box::pin(embed_headers(mirrors, request, &mut headers)).await;
+    Box::pin(embed_headers(entries, request, &mut headers)).await;
     let mut response = Response::new(OriginBody::empty());
     *response.headers_mut() = headers;
     response
@@ -40,18 +40,18 @@ pub(super) async fn name_response(
 /// Embeds the headers of a file's previous version in `new_headers`, the headers of its new version. The previous version can then still be
 /// served during an outage. Does nothing if the new version's body is already stored.
 pub(super) async fn embed_headers(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     request: &ProxyRequest,
     new_headers: &mut HeaderMap,
 ) {
     let Some(mirror_request) = request.mirror_request.as_deref() else { return };
-    let store = mirrors.store.uncounted();
-    let Some(stored) = mirrors.cache.look_up_in(&store, request, false).await.response else {
+    let store = entries.store.uncounted();
+    let Some(stored) = entries.cache.look_up_in(&store, request, false).await.response else {
         return;
     };
     let old_headers = stored.head.headers();
     let has_changed = old_headers.get(ETAG) != new_headers.get(ETAG);
-    let reader = MirrorReader::for_step(mirrors, request, mirror_request);
+    let reader = MirrorReader::for_step(entries, request, mirror_request);
     let [new_path, old_path] =
         [&*new_headers, old_headers].map(|name| reader.locate_body(&mirror_request.located, name));
     let has_body = |name: SharedBodyId, other_path: Option<NodePath>| async {
@@ -64,8 +64,8 @@ pub(super) async fn embed_headers(
         let headers = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
         let headers = headers.into_iter().collect();
         let request =
-            Arc::new(keys::build_request(mirrors, request, path, body, Method::HEAD, headers));
-        let response = mirrors.cache.get(&request, Extensions::new).await;
+            Arc::new(keys::build_request(entries, request, path, body, Method::HEAD, headers));
+        let response = entries.cache.get(&request, Extensions::new).await;
         response.is_ok_and(|body| body.head.status() == StatusCode::OK)
     };
     // Headers that identify no body may come from a login page. The client has then lost access, so it gets no fallback to the previous
@@ -96,7 +96,7 @@ pub(super) async fn embed_headers(
 /// Builds a file's response headers without following the hub's `redirect` to its storage server. If the redirect states the same digest
 /// and length as the cached response, the cached content headers and witness are reused. Otherwise returns `None`.
 pub(super) async fn headers_matching_redirect(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     redirect: &HeaderMap,
 ) -> Option<HeaderMap> {
@@ -104,8 +104,8 @@ pub(super) async fn headers_matching_redirect(
         .preset()
         .filter(|preset| preset.family() == Family::Hub)?
         .promised_digest(redirect)?;
-    let store = mirrors.store.uncounted();
-    let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
+    let store = entries.store.uncounted();
+    let stored = entries.cache.look_up_in(&store, request, false).await.response?;
     let cached_headers = stored.head.headers();
     parse_header::<Digest>(cached_headers, &DIGEST_HEADER)
         .filter(|cached_digest| *cached_digest == redirect_digest)?;

@@ -8,8 +8,10 @@ use straightway_caching::{Timestamp, date};
 use straightway_mirrors::{FileTable, HubRepository, ListingScanner, TableRow};
 
 use super::document_reader::MAX_DESCRIPTION_BYTES;
-use super::reader::{MirrorReader, NodePath, ReadFailure, read_body};
-use super::tables::{ListEnd, ListTable, MAX_TABLE_BYTES, NamedCommit};
+use super::hub_reader::HubReader;
+use super::list_table::{ListEnd, ListTable, NamedCommit};
+use super::reader::{NodePath, ReadFailure, read_to_vec};
+use super::tables::MAX_TABLE_BYTES;
 use crate::cache::hot::FreshResponseHandle;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
@@ -44,7 +46,7 @@ impl OnMissingPage {
     }
 }
 
-impl<'a> MirrorReader<'a> {
+impl<'a> HubReader<'a> {
     /// Returns the table of the commit's list that is stored for exactly this reader's credentials.
     pub(super) async fn list_table(
         self,
@@ -53,10 +55,10 @@ impl<'a> MirrorReader<'a> {
     ) -> Option<Arc<ListTable>> {
         let head = self.stored_head(&self.locate(&repository.list_path(commit))?).await?;
         // A purge may have removed a later page.
-        let version = (version_of(&head.headers), self.mirrors.in_flight.query_purge_count());
-        let tables = &self.mirrors.tables.lists;
+        let version = (version_of(&head.headers), self.entries.in_flight.query_purge_count());
+        let tables = &self.hub.lists;
         let make = || async {
-            let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+            let _permit = self.hub.acquire_search_permit().await.ok()?;
             let table = self.read_list(repository, commit, OnMissingPage::Fail).await;
             let bytes =
                 table.files.memory_bytes() + table.pages.iter().map(String::len).sum::<usize>();
@@ -157,7 +159,7 @@ impl<'a> MirrorReader<'a> {
         let is_unique = head.received_ms.is_some() || has_unique_version(&head.headers, now());
         let mut unremembered = None;
         let make = Box::pin(async {
-            let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+            let _permit = self.hub.acquire_search_permit().await.ok()?;
             let response = self.get_stored(path, MirrorStep::Whole).await?;
             let is_same_version =
                 (version_of(response.head.headers()), received_ms(&response)) == version;
@@ -171,8 +173,7 @@ impl<'a> MirrorReader<'a> {
             unremembered = commit;
             None
         });
-        let remembered =
-            self.mirrors.tables.commits.find_or_make((&head.key, revision), version, make).await;
+        let remembered = self.hub.commits.find_or_make((&head.key, revision), version, make).await;
         let age_secs = parse_header(&head.headers, &AGE).unwrap_or_default();
         Some((age_secs, remembered.map_or(unremembered, Arc::unwrap_or_clone)))
     }
@@ -188,18 +189,6 @@ impl<'a> MirrorReader<'a> {
             && parse_header(&head.headers, &CONTENT_LENGTH) <= Some(MAX_DESCRIPTION_BYTES);
         is_readable.then_some(StoredHead { key, headers: head.headers, received_ms })
     }
-}
-
-pub(super) async fn read_to_vec(
-    response: ProxyResponse,
-    limit: usize,
-) -> Result<Vec<u8>, ReadFailure> {
-    if response.head.status() != StatusCode::OK {
-        return Err(ReadFailure::Status(response.head.status()));
-    }
-    let mut bytes = Vec::new();
-    read_body(response, limit, |chunk| bytes.extend_from_slice(chunk)).await?;
-    Ok(bytes)
 }
 
 fn version_of(headers: &HeaderMap) -> Option<&HeaderValue> {

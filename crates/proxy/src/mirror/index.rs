@@ -3,131 +3,21 @@ use std::sync::Arc;
 
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
-use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
+use http::{Extensions, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::{IndexEntry, IndexPath, Preset, Search};
 
+use super::fetch_error::IndexReadError;
 use super::index_tables::IndexSource;
 use super::keys;
-use super::reader::ReadFailure;
-use crate::error::ProxyError;
+use super::versions::PackageIndexes;
 use crate::logged::LoggedResult as _;
-use crate::mirror::service::MirrorService;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{IndexPage, LocatedResource, MirrorRouting, Route, spelling};
 use crate::upstream::refusal::refusal_in;
-use crate::upstream::{OriginError, StatusClass, advisory_headers};
-
-/// Why the index cannot be read now.
-pub(super) enum IndexReadError {
-    /// The origin refuses the client with this status.
-    Status(StatusCode),
-    /// The origin is failing or rate-limiting. Holds its status and the headers to pass to the client, such as `Retry-After`.
-    Outage(StatusCode, HeaderMap),
-    /// The rules of this node or of its centre refuse the index, with this status and message.
-    Refused(StatusCode, String),
-    Error(OriginError),
-}
-
-impl From<ProxyError> for IndexReadError {
-    fn from(error: ProxyError) -> Self {
-        if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error {
-            match &**cause {
-                OriginError::Forbidden(server) => {
-                    return Self::Error(OriginError::Forbidden(server.clone()));
-                }
-                OriginError::Offline => return Self::Error(OriginError::Offline),
-                _ => {}
-            }
-        }
-        Self::Error(OriginError::Unreachable(error.into()))
-    }
-}
-
-impl From<ReadFailure> for IndexReadError {
-    fn from(failure: ReadFailure) -> Self {
-        match failure {
-            ReadFailure::Proxy(error) => error.into(),
-            other => Self::Error(OriginError::ResponseRejected(other.into())),
-        }
-    }
-}
-
-/// Looks up the requested file's link and digest in the origin's index. Returns an empty entry if the index does not list the file.
-pub(super) async fn find_entry<'a>(
-    mirrors: &Arc<MirrorService>,
-    request: &ProxyRequest,
-    mirror_request: &'a MirrorRequest,
-    preset: &dyn Preset,
-) -> Result<&'a IndexEntry, IndexReadError> {
-    let family = preset.family();
-    // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
-    // recognize that spelling.
-    let indexes = || {
-        let spellings = [mirror_request.located.upstream_path(), mirror_request.path()];
-        spellings
-            .into_iter()
-            .map(|path| (path, family.index_paths(path)))
-            .find(|(_, indexes)| !indexes.is_empty())
-            .unwrap_or_default()
-    };
-    let search = || async {
-        // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
-        let must_revalidate = mirrors.bodies.corrupt_deliveries.is_recent([mirror_request.key()]);
-        let listed_entry =
-            Box::pin(mirrors.current_entry(request, mirror_request, must_revalidate))
-                .await
-                .ok_or_log("an index cannot be read")
-                .flatten();
-        let mut entry = listed_entry.unwrap_or_default();
-        let mut first_error = None;
-        if entry.link.is_some() {
-            return Ok(entry);
-        }
-        let is_listed = entry.digest.is_some() && !mirror_request.located.needs_link;
-        let requested_path = spelling::path(request.original.path_and_query.path()).into_owned();
-        let mut paths = vec![requested_path.clone()];
-        paths.extend(imported_path(&request.route, &mirror_request.located));
-        let (path, indexes) = indexes();
-        for file_path in paths {
-            for index in &indexes {
-                let mut next_source =
-                    Some(if must_revalidate { IndexCopy::Revalidated } else { IndexCopy::Stored });
-                while let Some(source) = next_source
-                    && let Some(lookup) = family.search_in(&index.path, path, &file_path)
-                {
-                    next_source = search(
-                        mirrors,
-                        request,
-                        mirror_request,
-                        index.clone(),
-                        lookup,
-                        &mut entry,
-                        source,
-                    )
-                    .await
-                    .unwrap_or_else(|error| {
-                        first_error.get_or_insert(error);
-                        None
-                    });
-                }
-                // A link to another path counts only with a digest, or else it would let an unverified file be stored despite
-                // `first_error`.
-                if entry.link.is_some() && (file_path == requested_path || entry.digest.is_some()) {
-                    return Ok(entry);
-                }
-            }
-            if entry.digest.is_some() {
-                break;
-            }
-        }
-        let digest_suffices = is_listed && !mirror_request.located.resource.is_located_by_index;
-        first_error.filter(|_| !digest_suffices).map_or(Ok(entry), Err)
-    };
-    mirror_request.index_entry.get_or_try_init(search).await
-}
+use crate::upstream::{StatusClass, advisory_headers};
 
 /// Returns a second path under which to look for a file of another host in the origin's index. Applies if the origin is another Straightway
 /// mirror, which links to its imported files without their host. It serves the same bytes at both paths, so the link's digest applies to
@@ -147,94 +37,182 @@ enum IndexCopy {
     Fetched,
 }
 
-/// Searches one index document for the file, and adds the link and digest to `entry`. If the file is missing and this copy may be outdated,
-/// returns the fresher source to try next.
-async fn search(
-    mirrors: &Arc<MirrorService>,
-    client_request: &ProxyRequest,
-    mirror_request: &MirrorRequest,
-    IndexPath { path, resource }: IndexPath,
-    search: Search,
-    entry: &mut IndexEntry,
-    source: IndexCopy,
-) -> Result<Option<IndexCopy>, IndexReadError> {
-    let route = &client_request.route;
-    let Ok(node_path) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
-        return Ok(None);
-    };
-    let MirrorRouting::Cached(located) = route.locate(&node_path.clone().into(), resource.accept)
-    else {
-        return Ok(None);
-    };
-    let page = IndexPage {
-        target: node_path.to_string(),
-        path: located.place.path.clone(),
-        accept: resource.accept.to_owned(),
-    };
-    let document_request = MirrorRequest {
-        located: Arc::new(LocatedResource { resource, ..*located }),
-        step: MirrorStep::Whole,
-        credentials: mirror_request.credentials.clone(),
-        index_entry: Arc::default(),
-    };
-    let no_cache = (source == IndexCopy::Revalidated)
-        .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
-    let mut request = keys::build_request(
-        mirrors,
-        client_request,
-        node_path,
-        document_request,
-        Method::GET,
-        no_cache.into_iter().collect(),
-    );
-    // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
-    request.client.takes_mapped = false;
-    let request = Arc::new(request);
-    let response = if source == IndexCopy::Fetched {
-        mirrors.cache.bypass(&request, Forward::Miss, Extensions::new()).await?
-    } else {
-        mirrors.cache.get(&request, Extensions::new).await?
-    };
-    let status = response.head.status();
-    if let Some(message) = refusal_in(&response.head) {
-        return Err(IndexReadError::Refused(status, message));
+impl PackageIndexes {
+    /// Looks up the requested file's link and digest in the origin's index. Returns an empty entry if the index does not list the file.
+    pub(super) async fn find_entry<'a>(
+        &self,
+        request: &ProxyRequest,
+        mirror_request: &'a MirrorRequest,
+        preset: &dyn Preset,
+    ) -> Result<&'a IndexEntry, IndexReadError> {
+        let family = preset.family();
+        // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
+        // recognize that spelling.
+        let indexes = || {
+            let spellings = [mirror_request.located.upstream_path(), mirror_request.path()];
+            spellings
+                .into_iter()
+                .map(|path| (path, family.index_paths(path)))
+                .find(|(_, indexes)| !indexes.is_empty())
+                .unwrap_or_default()
+        };
+        let search = || async {
+            // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
+            let must_revalidate =
+                self.entries.bodies.corrupt_deliveries.is_recent([mirror_request.key()]);
+            let listed_entry =
+                Box::pin(self.current_entry(request, mirror_request, must_revalidate))
+                    .await
+                    .ok_or_log("an index cannot be read")
+                    .flatten();
+            let mut entry = listed_entry.unwrap_or_default();
+            let mut first_error = None;
+            if entry.link.is_some() {
+                return Ok(entry);
+            }
+            let is_listed = entry.digest.is_some() && !mirror_request.located.needs_link;
+            let requested_path =
+                spelling::path(request.original.path_and_query.path()).into_owned();
+            let mut paths = vec![requested_path.clone()];
+            paths.extend(imported_path(&request.route, &mirror_request.located));
+            let (path, indexes) = indexes();
+            for file_path in paths {
+                for index in &indexes {
+                    let mut next_source = Some(if must_revalidate {
+                        IndexCopy::Revalidated
+                    } else {
+                        IndexCopy::Stored
+                    });
+                    while let Some(source) = next_source
+                        && let Some(lookup) = family.search_in(&index.path, path, &file_path)
+                    {
+                        next_source = self
+                            .search_document(
+                                request,
+                                mirror_request,
+                                index.clone(),
+                                lookup,
+                                &mut entry,
+                                source,
+                            )
+                            .await
+                            .unwrap_or_else(|error| {
+                                first_error.get_or_insert(error);
+                                None
+                            });
+                    }
+                    // A link to another path counts only with a digest, or else it would let an unverified file be stored despite
+                    // `first_error`.
+                    if entry.link.is_some()
+                        && (file_path == requested_path || entry.digest.is_some())
+                    {
+                        return Ok(entry);
+                    }
+                }
+                if entry.digest.is_some() {
+                    break;
+                }
+            }
+            let digest_suffices = is_listed && !mirror_request.located.resource.is_located_by_index;
+            first_error.filter(|_| !digest_suffices).map_or(Ok(entry), Err)
+        };
+        mirror_request.index_entry.get_or_try_init(search).await
     }
-    let served = response.result.served;
-    match StatusClass::from_status(status) {
-        StatusClass::Outage => {
-            return Err(IndexReadError::Outage(status, advisory_headers(response.head.headers())));
+
+    /// Searches one index document for the file, and adds the link and digest to `entry`. If the file is missing and this copy may be outdated,
+    /// returns the fresher source to try next.
+    async fn search_document(
+        &self,
+        client_request: &ProxyRequest,
+        mirror_request: &MirrorRequest,
+        IndexPath { path, resource }: IndexPath,
+        search: Search,
+        entry: &mut IndexEntry,
+        source: IndexCopy,
+    ) -> Result<Option<IndexCopy>, IndexReadError> {
+        let route = &client_request.route;
+        let Ok(node_path) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
+            return Ok(None);
+        };
+        let MirrorRouting::Cached(located) =
+            route.locate(&node_path.clone().into(), resource.accept)
+        else {
+            return Ok(None);
+        };
+        let page = IndexPage {
+            target: node_path.to_string(),
+            path: located.place.path.clone(),
+            accept: resource.accept.to_owned(),
+        };
+        let document_request = MirrorRequest {
+            located: Arc::new(LocatedResource { resource, ..*located }),
+            step: MirrorStep::Whole,
+            credentials: mirror_request.credentials.clone(),
+            index_entry: Arc::default(),
+        };
+        let no_cache = (source == IndexCopy::Revalidated)
+            .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
+        let mut request = keys::build_request(
+            &self.entries,
+            client_request,
+            node_path,
+            document_request,
+            Method::GET,
+            no_cache.into_iter().collect(),
+        );
+        // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
+        request.client.takes_mapped = false;
+        let request = Arc::new(request);
+        let response = if source == IndexCopy::Fetched {
+            self.entries.cache.bypass(&request, Forward::Miss, Extensions::new()).await?
+        } else {
+            self.entries.cache.get(&request, Extensions::new).await?
+        };
+        let status = response.head.status();
+        if let Some(message) = refusal_in(&response.head) {
+            return Err(IndexReadError::Refused(status, message));
         }
-        StatusClass::Denied => return Err(IndexReadError::Status(status)),
-        _ => {}
-    }
-    // Check `Age` too, because another member does not report whether its response came from its cache or from the origin.
-    let may_be_outdated = !served.waits_for_origin()
-        || served == ProxyCacheOutcome::Joined
-        || response.head.headers().contains_key(AGE);
-    if source == IndexCopy::Revalidated && served == ProxyCacheOutcome::Hit {
-        return Ok(Some(IndexCopy::Fetched));
-    }
-    // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
-    let is_unconfirmed = served == ProxyCacheOutcome::Stale
-        || served == ProxyCacheOutcome::Revalidated && !response.head.headers().contains_key(ETAG);
-    let index = IndexSource {
-        request: client_request,
-        credentials: mirror_request.credentials.as_ref(),
-        page: &page,
-    };
-    let table = match source {
-        _ if status != StatusCode::OK => None,
-        IndexCopy::Fetched => Some(Arc::new(index.read_table(response).await?)),
-        IndexCopy::Stored | IndexCopy::Revalidated => {
-            Some(mirrors.index_table(index, response).await?)
+        let served = response.result.served;
+        match StatusClass::from_status(status) {
+            StatusClass::Outage => {
+                return Err(IndexReadError::Outage(
+                    status,
+                    advisory_headers(response.head.headers()),
+                ));
+            }
+            StatusClass::Denied => return Err(IndexReadError::Status(status)),
+            _ => {}
         }
-    };
-    let is_found = table.is_some_and(|table| search.run(&table, entry));
-    Ok(match source {
-        _ if is_found => None,
-        IndexCopy::Stored if may_be_outdated => Some(IndexCopy::Revalidated),
-        // Fetch a new copy. The cached index may be older than the file, so a missing entry does not prove that the file has no digest.
-        IndexCopy::Revalidated if is_unconfirmed => Some(IndexCopy::Fetched),
-        _ => None,
-    })
+        // Check `Age` too, because another member does not report whether its response came from its cache or from the origin.
+        let may_be_outdated = !served.waits_for_origin()
+            || served == ProxyCacheOutcome::Joined
+            || response.head.headers().contains_key(AGE);
+        if source == IndexCopy::Revalidated && served == ProxyCacheOutcome::Hit {
+            return Ok(Some(IndexCopy::Fetched));
+        }
+        // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
+        let is_unconfirmed = served == ProxyCacheOutcome::Stale
+            || served == ProxyCacheOutcome::Revalidated
+                && !response.head.headers().contains_key(ETAG);
+        let index = IndexSource {
+            request: client_request,
+            credentials: mirror_request.credentials.as_ref(),
+            page: &page,
+        };
+        let table = match source {
+            _ if status != StatusCode::OK => None,
+            IndexCopy::Fetched => Some(Arc::new(index.read_table(response).await?)),
+            IndexCopy::Stored | IndexCopy::Revalidated => {
+                Some(self.tables.index_table(index, response).await?)
+            }
+        };
+        let is_found = table.is_some_and(|table| search.run(&table, entry));
+        Ok(match source {
+            _ if is_found => None,
+            IndexCopy::Stored if may_be_outdated => Some(IndexCopy::Revalidated),
+            // Fetch a new copy. The cached index may be older than the file, so a missing entry does not prove that the file has no digest.
+            IndexCopy::Revalidated if is_unconfirmed => Some(IndexCopy::Fetched),
+            _ => None,
+        })
+    }
 }

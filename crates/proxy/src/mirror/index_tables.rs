@@ -7,13 +7,21 @@ use http::header::{DATE, ETAG, LAST_MODIFIED};
 use straightway_mirrors::ReleaseTable;
 
 use super::reader::{ReadFailure, read_body};
-use super::service::MirrorService;
-use super::tables::with_weight;
+use super::tables::TableCache;
 use crate::cache::response::ProxyResponse;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::route::IndexPage;
+
+/// The memory limit for the tables of package indexes. Those of a project with 400 packages take about 10 MB.
+const MAX_INDEX_TABLE_BYTES: usize = 64 << 20;
+
+/// The tables of the package pages and indexes that were read last.
+#[derive(Debug, Default)]
+pub(super) struct ReleaseTables {
+    pub(super) releases: TableCache<ReleaseTable, MAX_INDEX_TABLE_BYTES>,
+}
 
 /// One index as the holders of one login see it.
 #[derive(Clone, Copy)]
@@ -45,7 +53,7 @@ impl<'a> IndexSource<'a> {
     }
 }
 
-impl MirrorService {
+impl ReleaseTables {
     /// Returns the table of `response`, which the cache has given for `source`. Reads the body only if the table is not in memory.
     pub(super) async fn index_table(
         &self,
@@ -65,7 +73,7 @@ impl MirrorService {
             Some(with_weight(table))
         };
         let version = (validator, modified);
-        let table = Box::pin(self.tables.releases.find_or_make(source.key(), version, make)).await;
+        let table = Box::pin(self.releases.find_or_make(source.key(), version, make)).await;
         table.ok_or(failure)
     }
 
@@ -77,7 +85,14 @@ impl MirrorService {
         if matches!(response.result.served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Bypass)
             && !is_relayed
         {
-            self.tables.releases.remove(source.key());
+            self.releases.remove(source.key());
         }
     }
+}
+
+/// Pairs a table with the memory that its cache counts for it. That cache holds one table of any size, because the longest index is the
+/// worst one to read again for each file.
+pub(super) fn with_weight(table: ReleaseTable) -> (ReleaseTable, usize) {
+    let bytes = table.memory_bytes().min(MAX_INDEX_TABLE_BYTES / 4 * 3);
+    (table, bytes)
 }

@@ -10,7 +10,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{Resource, Rewrite, Sha256};
 
-use crate::mirror::service::MirrorService;
+use super::entry_cache::MirrorEntries;
 use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_HEADER};
@@ -28,7 +28,7 @@ pub(super) enum KeyScope {
 /// Builds a cache request on behalf of `client_request`. `path` is the resource's path on this node. `headers` holds the range, conditional
 /// and `Cache-Control` headers.
 pub(super) fn build_request(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     client_request: &ProxyRequest,
     path: PathAndQuery,
     mirror_request: MirrorRequest,
@@ -42,10 +42,10 @@ pub(super) fn build_request(
     headers.insert(USER_AGENT, NODE_USER_AGENT);
     headers.insert(ACCEPT, HeaderValue::from_static(mirror_request.located.resource.accept));
     let target = Target {
-        key: key(mirrors, client_request, &mirror_request),
+        key: key(entries, client_request, &mirror_request),
         ..mirror_request.located.target.clone()
     };
-    client_request.for_mirror(path, target, (mirror_request, mirrors.clone()), method, headers)
+    client_request.for_mirror(path, target, (mirror_request, entries.clone()), method, headers)
 }
 
 /// Returns a copy of `headers` with only the headers listed in `names`.
@@ -57,23 +57,23 @@ pub(super) fn select_headers(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
 /// Returns the cache key for `mirror_request`, based on the normalized URL. Earlier releases did not normalize the URL. If a response is
 /// stored only under such an old key, returns the old key.
 pub(super) fn key(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> String {
-    key_in(KeyScope::Current, mirrors, client_request, mirror_request)
+    key_in(KeyScope::Current, entries, client_request, mirror_request)
 }
 
 /// Like [`key`], in either scope.
 pub(super) fn key_in(
     scope: KeyScope,
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> String {
-    let key_for = |url| key_for_url(scope, mirrors, client_request, mirror_request, url, None);
+    let key_for = |url| key_for_url(scope, entries, client_request, mirror_request, url, None);
     let normalized_key = key_for(mirror_request.key());
-    let store = &mirrors.store;
+    let store = &entries.store;
     match &mirror_request.located.client_spelling {
         Some(raw_target) if !store.may_contain(&normalized_key) => {
             let legacy_key = key_for(raw_target.key.as_str());
@@ -87,33 +87,33 @@ pub(super) fn key_in(
 /// know several secrets, so there is one suffix per secret.
 pub(super) fn key_suffixes(
     scope: KeyScope,
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Vec<String> {
-    let secrets = mirrors.store.all_secrets().into_iter();
+    let secrets = entries.store.all_secrets().into_iter();
     secrets
-        .map(|secret| key_for_url(scope, mirrors, client_request, mirror_request, "", Some(secret)))
+        .map(|secret| key_for_url(scope, entries, client_request, mirror_request, "", Some(secret)))
         .filter(|suffix| !suffix.is_empty())
         .collect()
 }
 
 fn key_for_url(
     scope: KeyScope,
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
     url: &str,
     secret: Option<[u8; 16]>,
 ) -> String {
     let with_secret = |make_key: &dyn Fn([u8; 16]) -> String| {
-        secret.map_or_else(|| mirrors.store.hashed_key(make_key), make_key)
+        secret.map_or_else(|| entries.store.hashed_key(make_key), make_key)
     };
     let resource = &mirror_request.located.resource;
     match &mirror_request.step {
         MirrorStep::Body(name) => mirror_request
             .blob_key(name.digest.as_ref())
-            .unwrap_or_else(|| body_key(mirrors, url, name.etag.as_bytes())),
+            .unwrap_or_else(|| body_key(entries, url, name.etag.as_bytes())),
         MirrorStep::Name => match requester_identity(scope, client_request, mirror_request) {
             Some(identity) => {
                 with_secret(&|secret| format!("{url}#name-{}", hash(secret, &[&identity])))
@@ -139,8 +139,8 @@ fn key_for_url(
 }
 
 /// Returns the cache key `URL#body-HASH` of the shared body with this `ETag`. Not for blobs, whose key is their digest.
-pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> String {
-    mirrors.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
+pub(crate) fn body_key(entries: &MirrorEntries, url: &str, etag: &[u8]) -> String {
+    entries.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
 }
 
 /// Returns the requester's identity, to be hashed into the cache key. `None` for an anonymous request.

@@ -8,27 +8,24 @@
 mod public;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, join};
+use futures_util::future::BoxFuture;
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Digest, Family, FreshnessClass, HubRepository, HubRequest, Preset};
+use straightway_mirrors::{Digest, FreshnessClass, HubRequest, Preset};
 
+use super::entry_cache::MirrorEntries;
 use super::former;
-use super::hub_documents::OnMissingPage;
+use super::hub_reader::HubReader;
+use super::lessons::Prefetcher;
 use super::permit::is_large_file;
-use super::reader::{MirrorReader, NodePath, read_body};
-use super::recorded::RecordReader;
-use super::service::MirrorService;
-use super::tables::ListEnd;
+use super::reader::{MirrorReader, NodePath, path_of};
 use crate::logged::LoggedResult as _;
 use crate::origin::accounts::mark_as_background;
 use crate::origin::verdict::is_withdrawal;
-use crate::records::Revocation;
 use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER, parse_header,
     set_header,
@@ -36,16 +33,9 @@ use crate::request::mirrored::{
 use crate::request::{ProxyRequest, StepOrigin};
 use crate::upstream::{IMMUTABLE_LIFETIME, OriginBody, OriginError};
 
-/// How long to wait before retrying a file list that exceeded the size limit.
-const OVERSIZED_LIST_RETRY_DELAY: Duration = Duration::from_hours(1);
-/// A long list is worth its requests once clients have asked for more than this many of its files.
-const FILES_BEFORE_LONG_LIST: usize = 8;
-/// Maximum length of a body that is prefetched in the background.
-const MAX_PREFETCH_BYTES: usize = 64 << 20;
-
 /// A background job that prefetches related data for use during an outage. Holds the origin response headers that triggered it.
 struct PrefetchJob {
-    mirrors: Arc<MirrorService>,
+    prefetcher: Arc<Prefetcher>,
     preset: &'static dyn Preset,
     /// The cache request that the service responded to.
     request: ProxyRequest,
@@ -58,11 +48,11 @@ struct PrefetchJob {
 /// Stands in for the service, so that a derived name entry is stored in the same way as a fetched one.
 #[derive(Debug)]
 struct DerivedName {
-    mirrors: Arc<MirrorService>,
+    entries: Arc<MirrorEntries>,
     headers: HeaderMap,
 }
 
-impl MirrorService {
+impl Prefetcher {
     /// Starts background prefetches of the metadata needed to serve this resource during an outage. Call it with the head of each origin
     /// response.
     ///
@@ -87,7 +77,8 @@ impl MirrorService {
             .as_ref()
             .filter(|_| HubRequest::is_withdrawn(status, headers, has_credentials))
         {
-            let reader = MirrorReader::for_step(self, request, mirror_request);
+            let reader =
+                self.hub.reader(MirrorReader::for_step(&self.entries, request, mirror_request));
             let spares_kept = is_withdrawal(request, status);
             return Box::pin(reader.remove_cached_metadata(&hub_request.repository, spares_kept))
                 .await;
@@ -102,22 +93,28 @@ impl MirrorService {
         }
         let path = path_of(request, mirror_request);
         let step = mirror_request.step.clone();
-        let mut request = MirrorReader::for_step(self, request, mirror_request).request(
+        let mut request = MirrorReader::for_step(&self.entries, request, mirror_request).request(
             &path,
             step,
             Method::GET,
             HeaderMap::new(),
         );
         mark_as_background(&mut request.headers);
-        let mirrors = self.clone();
+        let prefetcher = self.clone();
         let mirror_request = mirror_request.clone();
         let headers = headers.clone();
-        let running_guard = request
-            .is_warming()
-            .then(|| self.prefetches.mark_running(&mirror_request.located.target.key));
-        let job =
-            PrefetchJob { mirrors, preset, request, mirror_request, hub_request, status, headers };
-        self.prefetches.tasks.spawn(async move {
+        let running_guard =
+            request.is_warming().then(|| self.mark_running(&mirror_request.located.target.key));
+        let job = PrefetchJob {
+            prefetcher,
+            preset,
+            request,
+            mirror_request,
+            hub_request,
+            status,
+            headers,
+        };
+        self.tasks.spawn(async move {
             job.run().await;
             drop(running_guard);
         });
@@ -129,45 +126,7 @@ impl MirrorService {
             .mirror_request
             .as_ref()
             .map(|mirror_request| &mirror_request.located.target.key);
-        url.is_some_and(|url| self.prefetches.is_running(url))
-    }
-
-    /// Revokes a user's access to a cached repository after the upstream service has rejected the user's credentials. Without this, the
-    /// user would regain access during an outage. If the service later deleted the repository, the user could even read its
-    /// eviction-protected files indefinitely.
-    pub(super) async fn revoke_cached_access(
-        self: &Arc<Self>,
-        request: &ProxyRequest,
-        mirror_request: &MirrorRequest,
-    ) {
-        let Some(preset) = request.preset() else { return };
-        let located = &mirror_request.located;
-        let reader = MirrorReader::for_step(self, request, mirror_request);
-        let folders = match (
-            HubRequest::of(preset, &located.place),
-            preset.repository(&located.place.path),
-        ) {
-            (Some(HubRequest { repository, .. }), _) => {
-                // An absent member or disk may have the only keys that are spelled as in a record.
-                let records = RecordReader::load_for_model(reader, &repository).await;
-                let recorded = records
-                    .iter()
-                    .flat_map(RecordReader::all)
-                    .map(|record| HubRepository::from_name(&record.artifact.repository));
-                recorded.chain([repository]).map(|name| name.files_path()).collect()
-            }
-            // Revoke only the image's manifests and blobs. The folder of the image `app` may also contain `app/worker`, which has its own
-            // access rights.
-            (None, Some(image)) if preset.family() == Family::Image => {
-                vec![format!("{image}manifests/"), format!("{image}blobs/")]
-            }
-            (None, Some(repository)) => vec![repository.to_owned()],
-            (None, None) => return,
-        };
-        let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
-        let ends = reader.key_suffixes(&path_of(request, mirror_request), MirrorStep::Name);
-        let hub_root = (preset.family() == Family::Hub).then(|| located.root.clone());
-        self.cache.revoke(Revocation { prefixes, ends, hub_root }).await;
+        url.is_some_and(|url| self.is_running(url))
     }
 }
 
@@ -190,8 +149,9 @@ impl PrefetchJob {
         }
     }
 
-    fn reader(&self) -> MirrorReader<'_> {
-        MirrorReader::for_step(&self.mirrors, &self.request, &self.mirror_request)
+    fn reader(&self) -> HubReader<'_> {
+        let Prefetcher { entries, hub, .. } = &*self.prefetcher;
+        hub.reader(MirrorReader::for_step(entries, &self.request, &self.mirror_request))
     }
 
     /// How long the result of a background request is remembered.
@@ -215,49 +175,17 @@ impl PrefetchJob {
                 format!("max-age={}, immutable", IMMUTABLE_LIFETIME.as_secs()),
             );
         }
-        store_name(reader, path, headers, HeaderMap::new()).await;
+        store_name(*reader, path, headers, HeaderMap::new()).await;
     }
 
-    /// Prefetches the file list and the branch information for the requested file's commit. Returns false if the list is not available.
-    async fn prefetch_file_list(&self, reader: MirrorReader<'_>) -> bool {
-        let Some((hub_request, commit)) =
-            self.hub_request.as_ref().zip(HubRequest::commit_of(&self.headers))
-        else {
-            return false;
-        };
-        let prefetches = &self.mirrors.prefetches;
-        // Include the purge count in the key, so that the list is fetched again after a purge that may have removed it.
-        let purge_count = self.mirrors.in_flight.purge_count();
-        let key = (self.repository_key(), reader.credentials, commit, purge_count);
-        let branch_prefetch =
-            prefetches.run_once(("pointer", &key, &hub_request.revision), async {
-                prefetch_branch_info(reader, hub_request, commit).await;
-                (true, self.lifetime())
-            });
-        let key = &key;
-        let fetch_list = |extent| {
-            prefetches.run_once(("list", key, extent == OnMissingPage::Fetch), async move {
-                let _permit = prefetches.fetch_permits.acquire().await;
-                let end = reader.read_list(&hub_request.repository, commit, extent).await.end;
-                if end != ListEnd::TooLong {
-                    return (end == ListEnd::Complete, self.lifetime());
-                }
-                prefetches.long_lists.get_or_renew(key, |_, _| true);
-                (true, OVERSIZED_LIST_RETRY_DELAY)
-            })
-        };
-        let list_prefetch = async {
-            let is_available = fetch_list(OnMissingPage::Fetch).await;
-            // `warm` fetches its list itself.
-            if !self.request.is_warming()
-                && let Some((file_count, _)) = prefetches.long_lists.get(key)
-                && file_count.fetch_add(1, Ordering::Relaxed) >= FILES_BEFORE_LONG_LIST
-            {
-                fetch_list(OnMissingPage::FetchMore).await;
+    /// Returns false if the request is not for a hub's file, or its commit's list is not available.
+    async fn prefetch_file_list(&self, reader: HubReader<'_>) -> bool {
+        match self.hub_request.as_ref().zip(HubRequest::commit_of(&self.headers)) {
+            Some((request, commit)) => {
+                reader.prefetch_file_list(&self.mirror_request.located.root, request, commit).await
             }
-            is_available
-        };
-        join(Box::pin(branch_prefetch), Box::pin(list_prefetch)).await.1
+            None => false,
+        }
     }
 
     /// Returns a key that identifies the repository. If the preset finds no repository in the path, each URL counts as its own repository.
@@ -284,7 +212,7 @@ async fn store_name(
     let Some(mirror_request) = request.mirror_request.as_deref().cloned() else { return };
     let step = (
         mirror_request,
-        Arc::new(DerivedName { mirrors: reader.mirrors.clone(), headers: name }) as _,
+        Arc::new(DerivedName { entries: reader.entries.clone(), headers: name }) as _,
     );
     let request = request.for_mirror(
         path.path_and_query,
@@ -294,33 +222,6 @@ async fn store_name(
         request.headers.clone(),
     );
     reader.send(request).await.ok_or_log("a derived name entry cannot be stored");
-}
-
-/// Prefetches the hub document that says which commit a branch points to. `file_request` is a request for a file on that branch. `commit`
-/// is the commit that the hub reported in its response.
-///
-/// If `file_request` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed,
-/// because the new document could point to a newer commit whose files the node lacks.
-async fn prefetch_branch_info(reader: MirrorReader<'_>, file_request: &HubRequest, commit: &str) {
-    let names_commit = file_request.commit().is_some();
-    let revision = if names_commit { HubRequest::MAIN } else { &file_request.revision };
-    let branch_request = HubRequest { revision: revision.to_owned(), ..file_request.clone() };
-    if reader
-        .resolve_stored_revision(&branch_request)
-        .await
-        .is_some_and(|(_, cached_commit)| names_commit || cached_commit == commit)
-    {
-        return;
-    }
-    if let Some(path) =
-        file_request.repository.pointer_paths(revision).first().and_then(|path| reader.locate(path))
-        && let Some(response) = reader
-            .fetch(&path, MirrorStep::Whole)
-            .await
-            .ok_or_log("a path of a mirror cannot be fetched")
-    {
-        let _ = read_body(response, MAX_PREFETCH_BYTES, |_| ()).await;
-    }
 }
 
 /// Returns the immutable, digest-addressed path for a mutable resource such as an image tag. Returns `None` unless the service itself
@@ -339,13 +240,6 @@ fn immutable_path(
     preset.lasting_path(&located.place.path, &digest)
 }
 
-fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
-    NodePath {
-        path_and_query: request.original.path_and_query.clone(),
-        located: mirror_request.located.clone(),
-    }
-}
-
 impl StepOrigin for DerivedName {
     fn make_entry(
         self: Arc<Self>,
@@ -353,7 +247,7 @@ impl StepOrigin for DerivedName {
         _outgoing: request::Parts,
     ) -> BoxFuture<'_, Result<Response<OriginBody>, OriginError>> {
         Box::pin(async move {
-            Ok(former::name_response(&self.mirrors, request, self.headers.clone()).await)
+            Ok(former::name_response(&self.entries, request, self.headers.clone()).await)
         })
     }
 }

@@ -10,18 +10,17 @@ use straightway_mirrors::{
 };
 
 use super::document_reader::MAX_DESCRIPTION_BYTES;
-pub(super) use super::hub_documents::{OnMissingPage, read_to_vec};
-use super::reader::{MirrorReader, NodePath};
+use super::hub_documents::OnMissingPage;
+use super::hub_reader::HubReader;
+use super::list_table::{ListEnd, ListTable};
+use super::media_type::ACCEPT_TABLE;
+use super::reader::{NodePath, read_to_vec};
 use super::recorded::RecordReader;
-use super::tables::{ListEnd, ListTable};
 use crate::logged::LoggedResult as _;
 use crate::records::Revocation;
 use crate::request::mirrored::MirrorStep;
 
-/// The `Accept` value with which the S3 listener takes a generated list as [`SortedFiles`], in the extensions of an empty response.
-pub(super) const ACCEPT_TABLE: &str = "application/vnd.straightway.table";
-
-impl MirrorReader<'_> {
+impl HubReader<'_> {
     /// Answers a hub request from the commit's stored file list or artifact record. If the request is for a listed file, the response has
     /// headers but no body. A file whose digest is masked gets no answer, because clients name their files by the `ETag`.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
@@ -40,7 +39,7 @@ impl MirrorReader<'_> {
                 return Some(response);
             }
         }
-        let records = RecordReader::load_for_model(self, &request.repository).await?;
+        let records = self.records(&request.repository).await?;
         let record = records.all().into_iter().find(|record| record.artifact.version == commit)?;
         Box::pin(self.answer_from_record(&records, &record.artifact, request)).await
     }
@@ -50,10 +49,10 @@ impl MirrorReader<'_> {
     pub(super) async fn rest_of_list(self, page: &NodePath) -> Option<Response<String>> {
         let request = self.list_of_page(page)?;
         let commit = request.commit()?;
-        let records = RecordReader::load_for_model(self, &request.repository).await?;
+        let records = self.records(&request.repository).await?;
         let model = &records.version(commit).await?.artifact;
         let recorded = records.table(model).await?;
-        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+        let _permit = self.hub.acquire_search_permit().await.ok()?;
         let stored = self.read_list(&request.repository, commit, OnMissingPage::Fail).await;
         let ListEnd::Missing(missing) = &stored.end else { return None };
         if self.locate(missing)?.located.target.key != page.located.target.key {
@@ -106,7 +105,7 @@ impl MirrorReader<'_> {
         if let Some(response) = self.table_response(&table.files, request) {
             return Some(response);
         }
-        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+        let _permit = self.hub.acquire_search_permit().await.ok()?;
         let mut search = ListingScanner::new(request, commit);
         search.set_description(description);
         for index in table.files.pages_for(&request.question) {
@@ -153,7 +152,7 @@ impl MirrorReader<'_> {
         request: &HubRequest,
         last_commit: Option<&str>,
     ) -> Option<HubRequest> {
-        let records = RecordReader::load_for_model(self, &request.repository).await?;
+        let records = self.records(&request.repository).await?;
         let mut branch = percent_decode_str(&request.revision).decode_utf8_lossy();
         // `warm NAME@HEAD` records the default branch as `HEAD`, so prefer `HEAD` to `main` if it was assigned more recently.
         if branch == HubRequest::MAIN
@@ -204,7 +203,7 @@ impl MirrorReader<'_> {
     /// Finds the hub's stored description of `commit`, whether it was fetched by branch or by commit ID. Unlike the file list, it includes
     /// tags and the model card.
     async fn description(self, request: &HubRequest, commit: &str) -> Option<Response<String>> {
-        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
+        let _permit = self.hub.acquire_search_permit().await.ok()?;
         for revision in [&request.revision, commit, HubRequest::MAIN] {
             for path in request.repository.pointer_paths(revision) {
                 let Some(path) = self.locate(&path) else { continue };
@@ -233,7 +232,7 @@ impl MirrorReader<'_> {
         request: &HubRequest,
         commit: &str,
     ) -> Option<ServiceEntry> {
-        let records = RecordReader::load_for_model(self, &request.repository).await?;
+        let records = self.records(&request.repository).await?;
         records.version(commit).await?.artifact.description.clone()
     }
 
@@ -243,7 +242,7 @@ impl MirrorReader<'_> {
         let list_path =
             commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
         list_path.is_some_and(|list_path| {
-            self.mirrors.store.is_kept_anywhere(&list_path.located.target.key)
+            self.entries.store.is_kept_anywhere(&list_path.located.target.key)
         })
     }
 
@@ -257,7 +256,7 @@ impl MirrorReader<'_> {
         let Some(path) = self.locate(&repository.api_path()) else { return };
         let suffixes = self.key_suffixes(&path, MirrorStep::Whole);
         let prefix = &path.located.target.key;
-        let store = &self.mirrors.store;
+        let store = &self.entries.store;
         for spelling in store.capitalizations(&path.located.root, prefix).await {
             for key in self.keys(&spelling).await {
                 let rest = key.strip_prefix(&spelling).unwrap_or_default();
@@ -272,7 +271,7 @@ impl MirrorReader<'_> {
         if !spares_kept {
             let prefixes = ['/', '?', '#'].map(|separator| format!("{prefix}{separator}")).into();
             let hub_root = Some(path.located.root.clone());
-            self.mirrors.cache.revoke(Revocation { prefixes, ends: suffixes, hub_root }).await;
+            self.entries.cache.revoke(Revocation { prefixes, ends: suffixes, hub_root }).await;
         }
     }
 }

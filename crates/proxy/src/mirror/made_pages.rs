@@ -19,6 +19,8 @@ use tokio::time::Instant;
 
 use super::coding;
 use super::media_type::is_html;
+use super::recent::{CacheableResult, RESULT_OVERHEAD_BYTES};
+use super::response::OtherFormatEtag;
 use super::tables::TableCache;
 use crate::cache::kept::REPUBLISHED;
 use crate::cache::response::{ProxyBody, ProxyResponse};
@@ -35,11 +37,16 @@ const SIGNED_PAGE_LIFETIME: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(super) struct MadePages {
     pages: TableCache<MadePage, MAX_BYTES>,
-    pub(super) filtered: TableCache<FilteredPage, MAX_BYTES>,
     /// These writers may wait for a service, so they must not hold up the pages of an outage.
     online_permits: Semaphore,
     other_permits: Semaphore,
-    filter_permits: Semaphore,
+}
+
+/// The pages from which the rules have taken versions.
+#[derive(Debug)]
+pub(super) struct FilteredPages {
+    pub(super) pages: TableCache<FilteredPage, MAX_BYTES>,
+    permits: Semaphore,
 }
 
 #[derive(Debug)]
@@ -108,18 +115,12 @@ pub(super) enum SourceVersion {
     Sha256([u8; 32]),
 }
 
-/// Response extension with the `ETag` of a form that stands in for the requested one. The client does not get it.
-#[derive(Debug, Clone)]
-pub(super) struct OtherFormatEtag(pub(super) HeaderValue);
-
 impl Default for MadePages {
     fn default() -> Self {
         Self {
             pages: TableCache::default(),
-            filtered: TableCache::default(),
             online_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
             other_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
-            filter_permits: Semaphore::new(MAX_CONCURRENT_WRITERS),
         }
     }
 }
@@ -161,10 +162,16 @@ impl MadePages {
         }
         Some(page)
     }
+}
+
+impl FilteredPages {
+    pub(super) fn new() -> Self {
+        Self { pages: TableCache::default(), permits: Semaphore::new(MAX_CONCURRENT_WRITERS) }
+    }
 
     /// Makes a page that the caller remembers.
     pub(super) async fn write(&self, writer: PageWriter, source: PageSource) -> Option<MadePage> {
-        let _permit = self.filter_permits.acquire().await;
+        let _permit = self.permits.acquire().await;
         write_page(writer, vec![source], PagePurpose::Online).await
     }
 }
@@ -314,5 +321,15 @@ impl PagePass {
                 self.links.extend([link, "\n"]);
             }
         });
+    }
+}
+
+impl CacheableResult for PagePlan {
+    fn text_bytes(&self) -> usize {
+        // The long texts of a record are shared with the ledger's copy.
+        let files: usize = self.edits.additions.iter().map(|added| added.record.files.len()).sum();
+        let links = self.edits.available_links.iter().flatten();
+        files * RESULT_OVERHEAD_BYTES
+            + links.map(|link| size_of::<String>() + link.len()).sum::<usize>()
     }
 }

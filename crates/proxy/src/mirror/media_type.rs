@@ -1,8 +1,10 @@
-//! Tells a web page from other responses by its media type.
+//! The media types that a mirror treats specially.
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 
 pub(super) const HTML: &str = "text/html";
+/// The `Accept` value with which the S3 listener takes a generated list as [`SortedFiles`](straightway_mirrors::SortedFiles), in the extensions of an empty response.
+pub(super) const ACCEPT_TABLE: &str = "application/vnd.straightway.table";
 
 /// Returns `None` if the response states no media type.
 pub(super) fn is_html(headers: &HeaderMap) -> Option<bool> {

@@ -10,7 +10,7 @@ use straightway_caching::Forward;
 
 use super::keys::select_headers;
 use super::reader::MirrorReader;
-use super::service::MirrorService;
+use super::redirects::RedirectCache;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -34,7 +34,7 @@ pub(super) async fn ask_for_link(
         (CACHE_CONTROL, HeaderValue::from_static("only-if-cached")),
     ]);
     let call = reader.request(&reader.locate(path)?, MirrorStep::Name, Method::HEAD, call_headers);
-    let answer = reader.mirrors.origins.send_to_owner(&call, &call.as_outgoing(), false);
+    let answer = reader.entries.origins.send_to_owner(&call, &call.as_outgoing(), false);
     let head = tokio::time::timeout(MEMBER_TIMEOUT, answer).await.ok()??.head;
     ProbedLink::import(
         head.headers,
@@ -44,13 +44,13 @@ pub(super) async fn ask_for_link(
 
 /// Answers [`ask_for_link`]. Returns `None` if a member's `request` is another call.
 pub(super) fn answer_with_link(
-    mirrors: &MirrorService,
+    redirects: &RedirectCache,
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Option<ProxyResponse> {
     let etag = request.headers.get(WANTED_LINK_HEADER)?;
     let mut head = Response::new(());
-    match mirrors.redirects.slot(request, mirror_request, etag, true).export() {
+    match redirects.slot(request, mirror_request, etag, true).export() {
         Some(link) => *head.headers_mut() = link,
         None => *head.status_mut() = StatusCode::NO_CONTENT,
     }

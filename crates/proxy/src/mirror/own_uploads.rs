@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use http::{Extensions, StatusCode};
 
 use super::local::refuse;
+use super::own_names::OwnNames;
 use super::response::local_response;
-use super::service::MirrorService;
 use super::steps::MirrorResult;
 use crate::reason::Reason;
 use crate::records::Ownership;
@@ -17,7 +17,7 @@ const UNKNOWN_MESSAGE: &str = "the node cannot tell whether this is an own name,
 #[derive(Debug, Clone)]
 pub struct UploadedNames(pub BTreeSet<String>);
 
-impl MirrorService {
+impl OwnNames {
     /// Returns the answer to a write that would go to the service, unless the ledger knows that none of its names is an own one.
     pub(crate) async fn refusal_of_upload(
         &self,

@@ -4,16 +4,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING};
 use http_body::Body as _;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use straightway_mirrors::{HubRequest, UpstreamLocation};
 use tokio::time::timeout;
 
 use super::fields::is_outage;
+use super::hub_reader::Hub;
+use super::lookup::SUBSTITUTE_DELAY;
 use super::reader::MirrorReader;
-use super::service::MirrorService;
+use super::request_body::to_request_body;
+use super::response::to_stale_response;
 use super::steps::{MirrorResult, StepSource};
-use super::visit::known::to_stale_response;
-use super::visit::substitutes::SUBSTITUTE_DELAY;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::origin::verdict::is_withdrawal;
@@ -24,18 +25,18 @@ use crate::upstream::{OriginError, RequestBody, StatusClass};
 /// Maximum length of a request body that is buffered for a retry. Longer bodies are forwarded without a fallback.
 const MAX_BODY_BYTES: u64 = 256 << 10;
 
-impl MirrorService {
+impl Hub {
     /// Forwards a read-only `POST`, such as `paths-info`, to the hub. A request whose body is small enough to buffer has two fallbacks. If
     /// the hub refuses the credentials, the request is retried anonymously. If the hub is slow or failing, the request is answered from the
     /// stored file list.
     pub(crate) async fn query_with_fallback(
-        self: &Arc<Self>,
+        &self,
         request: &Arc<ProxyRequest>,
         body: RequestBody,
     ) -> MirrorResult {
         let is_short = body.size_hint().exact().is_some_and(|len| len <= MAX_BODY_BYTES);
         if !is_short || request.headers.contains_key(CONTENT_ENCODING) {
-            return self.query(request, body).await;
+            return self.calls.query(request, body).await;
         }
         let body = timeout(request.route.settings.response_timeout, body.collect()).await;
         let body = body.map_err(|elapsed| OriginError::Request(elapsed.into()))?;
@@ -64,23 +65,27 @@ impl MirrorService {
     }
 
     async fn query_or_use_stored_list(
-        self: &Arc<Self>,
+        &self,
         request: &Arc<ProxyRequest>,
         body: &Bytes,
     ) -> MirrorResult {
-        let request_body = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
+        let request_body = to_request_body(body.clone());
         let delayed_fallback = async {
             tokio::time::sleep(SUBSTITUTE_DELAY).await;
             self.stored_paths_info(request, body, false).await
         };
         let result = tokio::select! {
             biased;
-            result = self.query(request, request_body) => result,
+            result = self.calls.query(request, request_body) => result,
             Some(stored_response) = delayed_fallback => return Ok(stored_response),
         };
         let status = result.as_ref().map(|response| response.head.status());
         let only_kept = match status.map(|status| counted_status(request.preset(), status)) {
-            Ok(status) if is_withdrawal(request, status) && self.store.has_keeps() => true,
+            Ok(status)
+                if is_withdrawal(request, status) && self.calls.entries.store.has_keeps() =>
+            {
+                true
+            }
             Ok(status) if !is_outage(status) => return result,
             _ => false,
         };
@@ -88,7 +93,7 @@ impl MirrorService {
     }
 
     async fn stored_paths_info(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
         body: &[u8],
         only_kept: bool,
@@ -101,13 +106,12 @@ impl MirrorService {
         let location = UpstreamLocation { host: None, path: path.to_owned(), query: None };
         let hub_request = HubRequest::of(client_request.preset()?, &location)?.with_body(body)?;
         let credentials = client_request.headers.get(AUTHORIZATION);
-        let reader = MirrorReader {
-            mirrors: self,
+        let reader = self.reader(MirrorReader::at_origin(
+            &self.calls.entries,
             client_request,
-            host: None,
             credentials,
-            source: &StepSource::Cache,
-        };
+            &StepSource::Cache,
+        ));
         if only_kept && !reader.is_kept_commit(&hub_request).await {
             return None;
         }

@@ -21,9 +21,10 @@ use straightway_mirrors::{
 use super::fields::{is_outage, set_lifetime};
 use super::hub_documents::OnMissingPage;
 use super::hub_facts::{Proof, Validity};
-use super::reader::{MirrorReader, NodePath};
+use super::hub_reader::HubReader;
+use super::list_table::ListEnd;
+use super::reader::NodePath;
 use super::send::{RequestDestination, ServiceCall};
-use super::tables::ListEnd;
 use crate::clock::now_ms;
 use crate::origin::accounts::{BACKGROUND_HEADER, BACKGROUND_PROOF};
 use crate::reason::Reason;
@@ -38,7 +39,7 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// A request about a hub's repository, as seen by one login or by anonymous clients.
 #[derive(Clone, Copy)]
 pub(super) struct HubAccess<'a> {
-    pub(super) reader: MirrorReader<'a>,
+    pub(super) reader: HubReader<'a>,
     pub(super) request: &'a HubRequest,
 }
 
@@ -64,21 +65,21 @@ impl<'a> HubAccess<'a> {
     }
 
     pub(super) fn validity(self) -> Validity {
-        let mirrors = self.reader.mirrors;
+        let hub = self.reader.hub;
         let refused_ms =
-            mirrors.hub_facts.refusals.get(self.fact_key()).map_or(0, |(refused_ms, _)| refused_ms);
+            hub.facts.refusals.get(self.fact_key()).map_or(0, |(refused_ms, _)| refused_ms);
         Validity {
             now_ms: now_ms(),
             ttl: self.reader.client_request.policy().default_lifetime.unwrap_or_default(),
             reset_ms: refused_ms
-                .max(mirrors.hub_facts.purged_ms.load(Ordering::Acquire))
-                .max(mirrors.store.soft_purges.newest_ms()),
+                .max(hub.facts.purged_ms.load(Ordering::Acquire))
+                .max(self.reader.entries.store.soft_purges.newest_ms()),
         }
     }
 
     /// Ends all that the node has learned about this login and repository.
     pub(super) fn note_refusal(self) {
-        self.reader.mirrors.hub_facts.refusals.insert(self.fact_key(), now_ms());
+        self.reader.hub.facts.refusals.insert(self.fact_key(), now_ms());
     }
 
     /// Locates the requested file in `revision`.
@@ -89,7 +90,7 @@ impl<'a> HubAccess<'a> {
 
     /// Returns when the hub has last confirmed that this login may read the commit of `name`, which is a name entry of the requested
     /// file. Asks at most once in a `ttl`. `client` reads the commit's list.
-    pub(super) async fn permit(self, name: &HeaderMap, client: MirrorReader<'a>) -> Option<u64> {
+    pub(super) async fn permit(self, name: &HeaderMap, client: HubReader<'a>) -> Option<u64> {
         let commit = commit_of_name(name).filter(|_| !self.validity().ttl.is_zero())?;
         let file = self.file_in(commit)?;
         let check_path = format!("{}/auth-check", self.request.repository.api_path());
@@ -117,8 +118,8 @@ impl<'a> HubAccess<'a> {
     async fn remember(self, question: Question, commit: &str, ask: BoxFuture<'_, Proof>) -> Proof {
         let proof = self
             .reader
-            .mirrors
-            .hub_facts
+            .hub
+            .facts
             .proofs
             .get_or_renew((self.fact_key(), commit, question), |proof, _| {
                 proof.get().is_none_or(|proof| self.validity().settles(*proof))
@@ -139,7 +140,7 @@ impl<'a> HubAccess<'a> {
             let Some(step) = request.mirror_request.as_deref() else {
                 return Proof::NotGranted(asked_ms);
             };
-            let mut call = ServiceCall::new(self.reader.mirrors, &request, step);
+            let mut call = ServiceCall::new(&self.reader.hub.calls, &request, step);
             call.stops_at_link = true;
             let method = if question == Question::AuthCheck { Method::GET } else { Method::HEAD };
             let destination = RequestDestination::for_resource(&path.located);
@@ -177,7 +178,7 @@ impl<'a> HubAccess<'a> {
         digest.is_some_and(|digest| !digest.algorithm().is_git())
     }
 
-    async fn ask_about_any_large_file(self, commit: &str, client: MirrorReader<'a>) -> Proof {
+    async fn ask_about_any_large_file(self, commit: &str, client: HubReader<'a>) -> Proof {
         let repository = &self.request.repository;
         let mut list = None;
         for reader in client.with_anonymous_fallback() {

@@ -7,9 +7,10 @@ use straightway_cache::Object;
 use straightway_mirrors::StorageForm;
 
 use super::coding::{decode, is_gzip};
-use super::hot::{MAX_GENERATED_PAGE_BYTES, RewrittenFromStore};
+use super::hot::MAX_GENERATED_PAGE_BYTES;
+use super::hot::basis::RewrittenFromStore;
 use super::public_links::use_public_links;
-use super::service::MirrorService;
+use super::tables::TableCache;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
@@ -20,7 +21,14 @@ use crate::request::mirrored::set_header;
 /// A longer compressed page with public links is made for each request. This is about 40 MB of text.
 const MAX_PUBLIC_PAGE_BYTES: usize = 6 << 20;
 
-impl MirrorService {
+/// Adapts responses to their clients.
+#[derive(Debug, Default)]
+pub(crate) struct Presenter {
+    /// Compressed pages with the links of a public address.
+    public_pages: TableCache<Bytes, { 48 << 20 }>,
+}
+
+impl Presenter {
     /// Adapts `response` to its client. If that changes a short page that is at hand, buffers the result, so that it can be reused.
     pub(crate) async fn present(
         &self,

@@ -9,8 +9,9 @@ use straightway_caching::Forward;
 use straightway_mirrors::{DocumentFilter, HIDE_XET, ReadOnlyPost, Rewriter};
 
 use super::keys::select_headers;
-use super::lfs::{MAX_BATCH_BYTES, read_all, refuse_write, to_request_body};
-use super::service::MirrorService;
+use super::lfs::{MAX_BATCH_BYTES, refuse_write};
+use super::request_body::{read_all, to_request_body};
+use super::service_client::ServiceClient;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
 use crate::origin::response::RequestHadBody;
@@ -34,13 +35,13 @@ const FORWARDED_HEADERS: [&str; 10] = [
     "via",
 ];
 
-/// Whether `request` is a hub's `paths-info`, which [`MirrorService::query`] handles.
+/// Whether `request` is a hub's `paths-info`, which [`ServiceClient::query`] handles.
 pub(crate) fn is_query(request: &ProxyRequest) -> bool {
     request.route.read_only_post(&request.method, request.original.path_and_query.path())
         == Some(ReadOnlyPost::PathsInfo)
 }
 
-impl MirrorService {
+impl ServiceClient {
     /// Forwards the `POST` of a client that may only read, or refuses it if its body may write. Never uses the route's credentials, and
     /// invalidates no stored response.
     pub(crate) async fn forward_for_reader(
@@ -61,10 +62,10 @@ impl MirrorService {
             body = to_request_body(text.into());
         }
         let outgoing = request.to_origin(Method::POST, headers, body);
-        let mut response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
+        let mut response = self.entries.origins.send(request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(RequestHadBody);
         let result = CacheResult::bypass(Forward::Bypass, Reason::Method);
-        Ok(ProxyResponse::pass_through(&self.bodies, request, response, result))
+        Ok(ProxyResponse::pass_through(&self.entries.bodies, request, response, result))
     }
 
     /// Forwards `paths-info` to the hub. Uses the route's credentials if the client sent none.
@@ -78,7 +79,7 @@ impl MirrorService {
         if let Some(credentials) = &request.route.settings.credentials {
             headers.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
         }
-        let bodies = &self.bodies;
+        let bodies = &self.entries.bodies;
         let outgoing = request.to_origin(Method::POST, headers, body);
         let mut response = bodies.origins.send(request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(RequestHadBody);

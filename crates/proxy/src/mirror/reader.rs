@@ -7,11 +7,11 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use thiserror::Error;
 
+use super::coding;
+use super::entry_cache::MirrorEntries;
 use super::fields::{is_outage, stale_seconds};
-use super::keys::KeyScope;
-use super::service::MirrorService;
+use super::keys::{self, KeyScope};
 use super::steps::StepSource;
-use super::{coding, keys};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
@@ -20,6 +20,8 @@ use crate::request::mirrored::{MirrorRequest, MirrorStep, has_only_xet_hash, par
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{LocatedResource, MirrorRouting};
 
+/// Maximum length of a body that is prefetched in the background.
+pub(super) const MAX_PREFETCH_BYTES: usize = 64 << 20;
 /// Maximum number of cache keys returned by one prefix search.
 const MAX_KEYS: usize = 4096;
 
@@ -27,7 +29,7 @@ const MAX_KEYS: usize = 4096;
 /// so it finds only responses that this client may read.
 #[derive(Clone, Copy)]
 pub(super) struct MirrorReader<'a> {
-    pub(super) mirrors: &'a Arc<MirrorService>,
+    pub(super) entries: &'a Arc<MirrorEntries>,
     pub(super) client_request: &'a ProxyRequest,
     /// The upstream host that the client's request specifies, or `None` for the route's origin.
     pub(super) host: Option<&'a str>,
@@ -58,15 +60,25 @@ pub(super) enum ReadFailure {
 }
 
 impl<'a> MirrorReader<'a> {
+    /// Creates a reader for the paths of the route's origin.
+    pub(super) fn at_origin(
+        entries: &'a Arc<MirrorEntries>,
+        client_request: &'a ProxyRequest,
+        credentials: Option<&'a HeaderValue>,
+        source: &'a StepSource,
+    ) -> Self {
+        Self { entries, client_request, host: None, credentials, source }
+    }
+
     /// Creates a reader with the host and the credentials of a cache request.
     pub(super) fn for_step(
-        mirrors: &'a Arc<MirrorService>,
+        entries: &'a Arc<MirrorEntries>,
         client_request: &'a ProxyRequest,
         mirror_request: &'a MirrorRequest,
     ) -> Self {
         let credentials = mirror_request.credentials.as_ref();
         Self {
-            mirrors,
+            entries,
             client_request,
             host: mirror_request.host(),
             credentials,
@@ -131,7 +143,7 @@ impl<'a> MirrorReader<'a> {
         let mirror_request =
             MirrorRequest { located, step, credentials, index_entry: Arc::default() };
         let mut request = keys::build_request(
-            self.mirrors,
+            self.entries,
             self.client_request,
             path.path_and_query.clone(),
             mirror_request,
@@ -162,7 +174,7 @@ impl<'a> MirrorReader<'a> {
     /// Sends a request through the cache. If the response's status indicates an origin outage, returns an error instead of the response.
     pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
         let pending_response =
-            self.source.clone().read_in_any_scope(self.mirrors.clone(), Arc::new(request));
+            self.source.clone().read_in_any_scope(self.entries.clone(), Arc::new(request));
         let response = Box::pin(pending_response).await?;
         let status = response.head.status();
         if is_outage(status) { Err(ReadFailure::Status(status)) } else { Ok(response) }
@@ -189,7 +201,7 @@ impl<'a> MirrorReader<'a> {
 
     /// Returns the cached response to `request` if it is fresh, kept or within its `stale-if-error` period. Never contacts the origin.
     pub(super) async fn get_stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
-        let directives = if self.mirrors.store.is_kept_anywhere(request.key()) {
+        let directives = if self.entries.store.is_kept_anywhere(request.key()) {
             "only-if-cached, max-stale".to_owned()
         } else {
             format!("only-if-cached, max-stale={}", stale_seconds(request.policy()))
@@ -227,14 +239,21 @@ impl<'a> MirrorReader<'a> {
         let scopes = [KeyScope::Current].into_iter().chain(has_former.then_some(KeyScope::Former));
         scopes
             .flat_map(|scope| {
-                keys::key_suffixes(scope, self.mirrors, self.client_request, &request)
+                keys::key_suffixes(scope, self.entries, self.client_request, &request)
             })
             .collect()
     }
 
     /// Returns up to `MAX_KEYS` local cache keys that start with `prefix`, in sorted order.
     pub(super) async fn keys(self, prefix: &str) -> Vec<String> {
-        self.mirrors.store.sorted_keys(prefix, MAX_KEYS).await
+        self.entries.store.sorted_keys(prefix, MAX_KEYS).await
+    }
+}
+
+pub(super) fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
+    NodePath {
+        path_and_query: request.original.path_and_query.clone(),
+        located: mirror_request.located.clone(),
     }
 }
 
@@ -277,4 +296,16 @@ pub(super) async fn read_body(
         tokio::task::coop::consume_budget().await;
     }
     Ok(())
+}
+
+pub(super) async fn read_to_vec(
+    response: ProxyResponse,
+    limit: usize,
+) -> Result<Vec<u8>, ReadFailure> {
+    if response.head.status() != StatusCode::OK {
+        return Err(ReadFailure::Status(response.head.status()));
+    }
+    let mut bytes = Vec::new();
+    read_body(response, limit, |chunk| bytes.extend_from_slice(chunk)).await?;
+    Ok(bytes)
 }

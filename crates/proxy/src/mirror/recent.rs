@@ -1,4 +1,4 @@
-//! [`ResultCaches`]: in-memory caches of the tag lists and package pages that are computed from artifact records.
+//! [`ResultCache`]: in-memory caches of the tag lists and package pages that are computed from artifact records.
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::{Arc, Weak};
@@ -8,12 +8,9 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use straightway_cache::CacheRevision;
-
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::made_pages::{MadePages, PagePlan};
-use super::tables::TableCache;
 use crate::DISK_TIMEOUT;
 use crate::bounded_table::BoundedTable;
 
@@ -35,22 +32,7 @@ const MAX_CONCURRENT_COMPUTES: usize = 4;
 /// The memory limit of each [`ResultCache`].
 const MAX_BYTES: u64 = 8 << 20;
 /// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
-const RESULT_OVERHEAD_BYTES: usize = 1024;
-
-#[derive(Debug, Default)]
-pub(super) struct ResultCaches {
-    pub(super) tags: ResultCache<Arc<BTreeMap<String, String>>>,
-    pub(super) plans: ResultCache<PagePlan>,
-    pub(super) pages: MadePages,
-    /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
-    /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
-    /// a file that could not be added, because the file is not cached for the client.
-    pub(super) unmodified_pages: BoundedTable<bool, 8192>,
-    /// For each page, the last contradiction with the records that the service was asked about.
-    pub(super) settled_doubts: TableCache<(), { 4 << 20 }>,
-    /// The versions and files that `min_age` allows, so that a hit reads no page.
-    pub(super) old_enough: BoundedTable<(), 65_536>,
-}
+pub(super) const RESULT_OVERHEAD_BYTES: usize = 1024;
 
 /// A computed value that can be cached in [`ResultCache`].
 pub(super) trait CacheableResult: Clone {
@@ -188,16 +170,6 @@ impl<V: CacheableResult> Weighter<u64, ResultCacheEntry<V>> for ResultWeighter {
     }
 }
 
-impl CacheableResult for PagePlan {
-    fn text_bytes(&self) -> usize {
-        // The long texts of a record are shared with the ledger's copy.
-        let files: usize = self.edits.additions.iter().map(|added| added.record.files.len()).sum();
-        let links = self.edits.available_links.iter().flatten();
-        files * RESULT_OVERHEAD_BYTES
-            + links.map(|link| size_of::<String>() + link.len()).sum::<usize>()
-    }
-}
-
 impl CacheableResult for Arc<BTreeMap<String, String>> {
     fn text_bytes(&self) -> usize {
         self.iter().map(|(tag, version)| 4 * size_of::<String>() + tag.len() + version.len()).sum()
@@ -215,7 +187,7 @@ mod tests {
         let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
         let revision = StoredRevision { cache: disks.revision(), purge_count: 0 };
         let reuse = ReusePolicy::new(Some(revision), false, false);
-        let tags = ResultCaches::default().tags;
+        let tags = ResultCache::<Arc<BTreeMap<String, String>>>::default();
         let is_made = async |spent, has_failed: bool| {
             let mut is_made = false;
             let making = async {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderMap, Method};
-use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{
     ArtifactRecord, RecordKind, RecordReason, RecordedFile, StoredRecord, TagTarget,
 };
@@ -43,7 +42,7 @@ impl<'a> RecordReader<'a> {
         location: &UpstreamLocation,
     ) -> Option<Self> {
         let preset = reader.client_request.preset()?;
-        let source = reader.mirrors.cache.record_source()?;
+        let source = reader.entries.cache.record_source()?;
         let kind = preset.record_kind()?;
         let subject = preset.subject(location)?;
         let repository = subject.repository;
@@ -51,7 +50,7 @@ impl<'a> RecordReader<'a> {
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
         // Use the records only if this member is up to date. A member that has just rejoined may not know yet that an import has moved a
         // branch.
-        if let Some(members) = reader.mirrors.members()
+        if let Some(members) = reader.entries.members()
             && source.has_records()
             && !Box::pin(members.is_current()).await
             && !members.serves_without_majority()
@@ -67,19 +66,6 @@ impl<'a> RecordReader<'a> {
             root: reader.client_request.route.root()?,
             records,
         })
-    }
-
-    pub(super) async fn load_for_model(
-        reader: MirrorReader<'a>,
-        model: &HubRepository,
-    ) -> Option<Self> {
-        let location =
-            UpstreamLocation { host: None, path: model.files_path() + "main/file", query: None };
-        let records = Self::load(reader, &location).await.filter(|_| reader.host.is_none())?;
-        // Require the names to match. A request for `NAME.git` loads the records of `NAME`, but the client's access was not checked for
-        // `NAME`.
-        let requested_name: Vec<_> = percent_decode_str(&model.full_name()).collect();
-        requested_name.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
     }
 
     /// Returns all of the repository's artifact records for this mirror, without checking the client's access.
@@ -112,8 +98,8 @@ impl<'a> RecordReader<'a> {
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
     /// routes are reloaded. Clients do not get the results of a dry run, which may not see the caches of other members.
     pub(super) fn result_cache_key(&self) -> (&str, bool, [u64; 3]) {
-        let MirrorReader { mirrors, client_request, .. } = self.reader;
-        let purge_count = mirrors.in_flight.purge_count();
+        let MirrorReader { entries, client_request, .. } = self.reader;
+        let purge_count = entries.in_flight.purge_count();
         let is_dry_run = matches!(self.reader.source, StepSource::DryRun(_));
         (
             &self.root,
@@ -157,7 +143,7 @@ impl<'a> RecordReader<'a> {
             let bytes = table.files.memory_bytes();
             Some((table, bytes))
         };
-        self.reader.mirrors.tables.records.find_or_make(source, version, make).await
+        self.reader.entries.record_tables.find_or_make(source, version, make).await
     }
 
     /// Whether the client may see any recorded version for which `is_wanted` returns true.
@@ -338,14 +324,13 @@ impl<'a> RecordReader<'a> {
                 .await
                 .map(Arc::new)
         };
-        let mirrors = self.reader.mirrors;
+        let entries = self.reader.entries;
         // Unless the mirror is offline, a cluster member reuses only results that were slow to compute. A client of another member may have
         // moved a tag between two outages.
         let reuse_policy =
-            mirrors.reuse_policy(self.reader.client_request.is_offline()).allow_lag_if_slow();
-        mirrors
-            .recent_results
-            .tags
+            entries.reuse_policy(self.reader.client_request.is_offline()).allow_lag_if_slow();
+        entries
+            .recorded_tags
             .get_or_compute(
                 (self.result_cache_key(), &self.name.repository),
                 reuse_policy,

@@ -11,7 +11,6 @@ use crate::request::mirrored::MirrorRequest;
 use crate::upstream::LastRedirect;
 
 const MAX_BODIES: usize = 1024;
-const MAX_FORMER_NAMES: usize = 4096;
 /// How long a link is reused, unless its server rejects it earlier. The hub signs its links for this time.
 const REDIRECT_TTL: Duration = Duration::from_hours(1);
 
@@ -19,8 +18,6 @@ const REDIRECT_TTL: Duration = Duration::from_hours(1);
 pub(super) struct RedirectCache {
     /// The URL to which the service has last redirected a download, for each version of a file and each login.
     links: BoundedTable<Arc<LastRedirect>, MAX_BODIES>,
-    /// The present name of each renamed repository of a hub, by route and former name.
-    pub(super) present_names: BoundedTable<HeaderValue, MAX_FORMER_NAMES>,
 }
 
 impl RedirectCache {

@@ -11,9 +11,7 @@ use straightway_mirrors::{Preset, ReleaseRow, Resource, StorageForm};
 use super::made_pages::PageSource;
 use super::reader::{MirrorReader, NodePath};
 use super::recorded::RecordReader;
-use super::service::MirrorService;
 use crate::records::Revocation;
-use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{LocatedResource, place_of};
 
@@ -25,30 +23,28 @@ struct RefusedPackage<'a> {
     name: Option<String>,
 }
 
-impl MirrorService {
-    /// Like [`Self::revoke_cached_access`], for a package. `status` is `None` if the service has redirected to a login page. Call this
-    /// while the login's page is still stored.
-    pub(super) async fn revoke_package_access(
-        self: &Arc<Self>,
-        request: &ProxyRequest,
-        mirror_request: &MirrorRequest,
-        status: Option<StatusCode>,
-    ) {
-        let located = &mirror_request.located;
-        let Some(preset) = request.preset() else { return };
-        let Some(folder) = preset.package_folder(&located.place) else { return };
-        let package = RefusedPackage {
-            reader: MirrorReader::for_step(self, request, mirror_request),
-            preset,
-            path: NodePath {
-                path_and_query: request.original.path_and_query.clone(),
-                located: located.clone(),
-            },
-            name: preset.subject(&located.place).map(|subject| subject.repository),
-        };
-        if package.is_refused(status, self.store.may_contain(request.key())) {
-            package.revoke(&folder).await;
-        }
+/// Ends a login's access to the package, if a refusal is about all of it. `status` is `None` if the service has redirected to a login page. Call this
+/// while the login's page is still stored.
+pub(super) async fn revoke_package_access(
+    reader: MirrorReader<'_>,
+    mirror_request: &MirrorRequest,
+    status: Option<StatusCode>,
+) {
+    let request = reader.client_request;
+    let located = &mirror_request.located;
+    let Some(preset) = request.preset() else { return };
+    let Some(folder) = preset.package_folder(&located.place) else { return };
+    let package = RefusedPackage {
+        reader,
+        preset,
+        path: NodePath {
+            path_and_query: request.original.path_and_query.clone(),
+            located: located.clone(),
+        },
+        name: preset.subject(&located.place).map(|subject| subject.repository),
+    };
+    if package.is_refused(status, reader.entries.store.may_contain(request.key())) {
+        package.revoke(&folder).await;
     }
 }
 
@@ -72,7 +68,7 @@ impl RefusedPackage<'_> {
 
     async fn revoke(&self, folder: &str) {
         let Self { reader, path, .. } = self;
-        let cache = &reader.mirrors.cache;
+        let cache = &reader.entries.cache;
         let root = &path.located.root;
         let file = in_form(path, StorageForm::File, Resource::ACCEPT_ANY);
         let mut ends = reader.key_suffixes(&file, MirrorStep::Name);

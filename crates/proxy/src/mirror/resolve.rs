@@ -13,9 +13,9 @@ use straightway_mirrors::HubRequest;
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit};
 
 use super::fields::set_lifetime;
-use super::hub_documents::read_to_vec;
 use super::hub_facts::BranchHead;
 use super::permit::{HubAccess, commit_of_name};
+use super::reader::read_to_vec;
 use crate::clock::now_ms;
 use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{
@@ -48,7 +48,7 @@ struct CopiedBody {
 impl HubAccess<'_> {
     /// Decides how to get the name entry `wanted`. `is_stale` is true if the cache has an outdated one.
     pub(super) async fn resolve(self, wanted: &MirrorRequest, is_stale: bool) -> Resolution {
-        let denials = &self.reader.mirrors.denials;
+        let denials = &self.reader.hub.calls.denials;
         if self.validity().ttl.is_zero()
             || wanted.is_private()
                 && denials.awaits_answer(
@@ -74,8 +74,8 @@ impl HubAccess<'_> {
         if head.is_none() {
             let lock = self
                 .reader
-                .mirrors
-                .hub_facts
+                .hub
+                .facts
                 .branch_locks
                 .share((self.fact_key(), &self.request.revision), Mutex::default);
             if let Ok(guard) = lock.clone().try_lock_owned() {
@@ -103,13 +103,12 @@ impl HubAccess<'_> {
 
     async fn branch_head(self) -> Option<BranchHead> {
         let described = self.reader.resolve_stored_revision(self.request).await;
-        let by_file =
-            self.reader.mirrors.hub_facts.branches.get((self.fact_key(), &self.request.revision));
+        let by_file = self.reader.hub.facts.branches.get((self.fact_key(), &self.request.revision));
         let validity = self.validity();
         let described = described
             .map(|(age_secs, commit)| BranchHead { commit, asked_ms: validity.asked_ms(age_secs) });
         // A description alone does not do if a forgotten purge may have outdated it, or if a centre may have given it a shorter lifetime.
-        let started_ms = self.reader.mirrors.hub_facts.started_ms;
+        let started_ms = self.reader.hub.facts.started_ms;
         let is_from_earlier_run =
             described.as_ref().is_some_and(|head| head.asked_ms + 1000 < started_ms);
         if by_file.is_none()
@@ -131,7 +130,7 @@ impl HubAccess<'_> {
             let age_ms = parse_header::<u64>(headers, &AGE).unwrap_or(0).saturating_mul(1000);
             let head =
                 BranchHead { commit: commit.to_owned(), asked_ms: asked_ms.saturating_sub(age_ms) };
-            let branches = &self.reader.mirrors.hub_facts.branches;
+            let branches = &self.reader.hub.facts.branches;
             let key = (self.fact_key(), &self.request.revision);
             // A slow answer must not move the branch back.
             if branches.get(&key).is_none_or(|(known, _)| {
@@ -169,7 +168,7 @@ impl HubAccess<'_> {
                 let request =
                     reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
                 // The cache still has the former entry while one with a corrected digest is being stored.
-                let arriving = reader.mirrors.in_flight.find_arriving_body(request.key(), |_| true);
+                let arriving = reader.entries.in_flight.find_arriving_body(request.key(), |_| true);
                 let Some(name) = reader.get_stored_for(request).await else { continue };
                 let (name, ()) = name.head.into_parts();
                 let is_outdated = arriving.is_some_and(|arriving| {
@@ -211,7 +210,7 @@ impl HubAccess<'_> {
             None => self.request.commit().and_then(|_| self.file_in(HubRequest::MAIN))?,
         };
         let copy = self.reader.get_stored(&path, MirrorStep::Body(body.clone())).await?;
-        let memory = self.reader.mirrors.bodies.memory.reserve_prefetch(body.len?)?;
+        let memory = self.reader.entries.bodies.memory.reserve_prefetch(body.len?)?;
         let mut headers = copy.head.headers().clone();
         for name in [AGE, CACHE_STATUS, DATE, VERIFIED_HEADER] {
             headers.remove(name);

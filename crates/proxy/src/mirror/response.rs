@@ -1,15 +1,14 @@
 //! Assembles a client's response from the results of a mirror's cache requests.
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, LINK};
-use http::{Method, Response};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
 use straightway_mirrors::{Client, Preset, announce_xet};
 
+use super::fields::{is_multipart, map_links};
+use super::hot::basis::ResponseDependencies;
+use super::keys::select_headers;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
-use crate::mirror::fields::{is_multipart, map_links};
-use crate::mirror::hot::ResponseDependencies;
-use crate::mirror::keys::select_headers;
-use crate::mirror::revoked::restore_status;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -22,6 +21,18 @@ use crate::upstream::quota::restore_refusal;
 /// The response headers that are taken from the shared body's cache entry. The other headers come from the per-URL entry that points to the
 /// body.
 const BODY_HEADERS: [&str; 3] = ["content-encoding", "content-length", "content-range"];
+
+/// The header that preserves the service's original status when a 404 or 410 is converted to a 403. The conversion makes the cache, and
+/// cluster members of any release, treat the response as denied access.
+pub(super) const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-status");
+
+/// Response extension that marks a response generated from a stored file list or artifact record.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::mirror) struct GeneratedFromList;
+
+/// Response extension with the `ETag` of a form that stands in for the requested one. The client does not get it.
+#[derive(Debug, Clone)]
+pub(super) struct OtherFormatEtag(pub(super) HeaderValue);
 
 /// Response extension that marks a hub's file whose tag is no digest, whatever it looks like.
 #[derive(Debug, Clone, Copy)]
@@ -154,5 +165,31 @@ pub(super) fn set_body(
     response.head.headers_mut().insert(CONTENT_LENGTH, body.len().into());
     if request.method != Method::HEAD {
         response.body = ProxyBody::Bytes(body);
+    }
+}
+
+/// Converts `generated_response`, which was built from a file list or artifact record, into a client response marked as stale.
+pub(in crate::mirror) fn to_stale_response(
+    request: &ProxyRequest,
+    generated_response: Response<impl Into<Bytes>>,
+) -> ProxyResponse {
+    let (head, body) = generated_response.map(Into::into).into_parts();
+    let result =
+        CacheResult::new(CacheStatus::hit(0), ProxyCacheOutcome::Stale, Reason::OriginError);
+    let mut response =
+        ProxyResponse::new(request, Response::from_parts(head, ()), ProxyBody::Empty, result);
+    response.head.extensions_mut().insert(GeneratedFromList);
+    if !body.is_empty() {
+        set_body(request, &mut response, body);
+    }
+    response
+}
+
+/// Restores the service's original 404 or 410 in a response that the detection of revoked logins converted to a 403.
+pub(super) fn restore_status(head: &mut Response<()>) {
+    if head.status() == StatusCode::FORBIDDEN
+        && let Some(status) = head.headers_mut().remove(SERVICE_STATUS)
+    {
+        *head.status_mut() = if status == "410" { StatusCode::GONE } else { StatusCode::NOT_FOUND };
     }
 }

@@ -6,19 +6,17 @@
 //! references to kept files.
 use std::time::Instant;
 
-use http::{HeaderName, Method, Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::HubRequest;
 
+use super::response::SERVICE_STATUS;
 use crate::bounded_table::BoundedTable;
 use crate::cache::service::HttpCache;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::upstream::{FromBackup, OriginBody, StatusClass};
 
-/// The header that preserves the service's original status when a 404 or 410 is converted to a 403. The conversion makes the cache, and
-/// cluster members of any release, treat the response as denied access.
-const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-status");
 /// Maximum number of entries in each table of [`RevocationDetector`]. A revocation is detected when the service denies one user and then serves
 /// another. If an entry is evicted, detection is delayed until both users have sent new requests.
 const MAX_ENTRIES: usize = 16 * 1024;
@@ -133,14 +131,5 @@ impl RevocationDetector {
                 }
             }
         }
-    }
-}
-
-/// Restores the service's original 404 or 410 in a response that [`RevocationDetector::detect_revocation`] converted to a 403.
-pub(super) fn restore_status(head: &mut Response<()>) {
-    if head.status() == StatusCode::FORBIDDEN
-        && let Some(status) = head.headers_mut().remove(SERVICE_STATUS)
-    {
-        *head.status_mut() = if status == "410" { StatusCode::GONE } else { StatusCode::NOT_FOUND };
     }
 }

@@ -15,10 +15,10 @@ use http::header::CACHE_CONTROL;
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{ArtifactName, HubRequest, StorageForm};
 
+use super::entry_cache::MirrorEntries;
 use super::keys::{self, KeyScope};
 use super::reader::MirrorReader;
 use super::recorded::{RecordReader, is_other_file};
-use super::service::MirrorService;
 use super::steps::{MirrorResult, StepSource};
 use crate::cache::response::ProxyResponse;
 use crate::error::miss_as_none;
@@ -35,7 +35,7 @@ const AT_ANY_AGE: &str = "only-if-cached, max-stale";
 
 /// The stored counterpart of a cache request in the former scope of its route.
 struct FormerEntry<'a> {
-    mirrors: &'a Arc<MirrorService>,
+    entries: &'a Arc<MirrorEntries>,
     source: &'a StepSource,
     request: &'a ProxyRequest,
     key: String,
@@ -45,23 +45,23 @@ impl StepSource {
     /// Like [`Self::read_entry`], but an entry in the former scope saves a download, and answers if the service does not.
     pub(super) async fn read_in_any_scope(
         self,
-        mirrors: Arc<MirrorService>,
+        entries: Arc<MirrorEntries>,
         request: Arc<ProxyRequest>,
     ) -> MirrorResult {
-        if may_have_ledger_files(&mirrors)
-            && !mirrors.store.may_contain(request.key())
-            && let Some(former) = FormerEntry::find(&mirrors, &self, &request)
+        if may_have_ledger_files(&entries)
+            && !entries.store.may_contain(request.key())
+            && let Some(former) = FormerEntry::find(&entries, &self, &request)
             && let Some(response) = former.read_before_service().await
         {
             return Ok(response);
         }
-        let result = self.clone().read_entry(mirrors.cache.clone(), request.clone()).await;
+        let result = self.clone().read_entry(entries.cache.clone(), request.clone()).await;
         if result.as_ref().is_ok_and(|response| response.head.status().as_u16() < 400)
-            || !may_have_ledger_files(&mirrors)
+            || !may_have_ledger_files(&entries)
         {
             return result;
         }
-        match FormerEntry::find(&mirrors, &self, &request) {
+        match FormerEntry::find(&entries, &self, &request) {
             Some(former) => former.replace_failure(result).await,
             None => result,
         }
@@ -70,26 +70,26 @@ impl StepSource {
 
 /// Returns the key of the entry in the former scope that answers `request` if the service fails.
 pub(super) async fn readable_former_key(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     request: &ProxyRequest,
 ) -> Option<String> {
-    let former = FormerEntry::find(mirrors, &StepSource::Cache, request)?;
+    let former = FormerEntry::find(entries, &StepSource::Cache, request)?;
     former.is_readable().await.then_some(former.key)
 }
 
-fn may_have_ledger_files(mirrors: &MirrorService) -> bool {
-    mirrors.store.has_keeps()
-        || mirrors.cache.record_source().is_some_and(|source| source.has_records())
+fn may_have_ledger_files(entries: &MirrorEntries) -> bool {
+    entries.store.has_keeps()
+        || entries.cache.record_source().is_some_and(|source| source.has_records())
 }
 
 impl<'a> FormerEntry<'a> {
     fn find(
-        mirrors: &'a Arc<MirrorService>,
+        entries: &'a Arc<MirrorEntries>,
         source: &'a StepSource,
         request: &'a ProxyRequest,
     ) -> Option<Self> {
         let mirror_request = request.mirror_request.as_deref()?;
-        let store = &mirrors.store;
+        let store = &entries.store;
         let reads_cache = request.route.settings.cache
             && (!matches!(source, StepSource::Origin)
                 || matches!(mirror_request.step, MirrorStep::Name));
@@ -98,11 +98,11 @@ impl<'a> FormerEntry<'a> {
         if !reads_cache || request.is_for_shared_body() || is_outranked {
             return None;
         }
-        let key = keys::key_in(KeyScope::Former, mirrors, request, mirror_request);
+        let key = keys::key_in(KeyScope::Former, entries, request, mirror_request);
         let is_found = key != request.key()
             && store.may_contain(&key)
-            && mirrors.cache.record_source()?.belongs_to_route(&key, &request.route);
-        is_found.then_some(Self { mirrors, source, request, key })
+            && entries.cache.record_source()?.belongs_to_route(&key, &request.route);
+        is_found.then_some(Self { entries, source, request, key })
     }
 
     /// A document is fetched again, because the service may show the new credentials another one.
@@ -120,7 +120,7 @@ impl<'a> FormerEntry<'a> {
 
     fn replace_failure(self, failure: MirrorResult) -> BoxFuture<'a, MirrorResult> {
         Box::pin(async move {
-            let Self { mirrors, request, source, .. } = self;
+            let Self { entries, request, source, .. } = self;
             let refusal = failure.as_ref().ok().map(|response| &response.head);
             let refusal = refusal
                 .filter(|head| StatusClass::from_status(head.status()) != StatusClass::Outage);
@@ -128,7 +128,7 @@ impl<'a> FormerEntry<'a> {
                 request.is_private()
                     || !is_withdrawal(request, head.status())
                     || HubRequest::is_absent(head.status(), head.headers())
-                    || !mirrors.store.is_kept_anywhere(&self.key)
+                    || !entries.store.is_kept_anywhere(&self.key)
             });
             let withdrawal = refusal.map(http::Response::status);
             if is_final {
@@ -142,7 +142,7 @@ impl<'a> FormerEntry<'a> {
                 if let Some(status) =
                     withdrawal.filter(|_| !matches!(source, StepSource::DryRun(_)))
                 {
-                    mirrors.cache.warn_withdrawn(request, status);
+                    entries.cache.warn_withdrawn(request, status);
                 }
             }
             Ok(response)
@@ -152,12 +152,12 @@ impl<'a> FormerEntry<'a> {
     /// Reads the entry with `directives`, unless the request is `only-if-cached` and so has its own limit of age, or the
     /// entry is a kept file that all clients may read.
     async fn read(&self, directives: &str) -> Option<ProxyResponse> {
-        let Self { mirrors, request, .. } = *self;
+        let Self { entries, request, .. } = *self;
         if !self.is_readable().await {
             return None;
         }
         // No answer of the service would replace such a file or take it from its readers, and the former key cannot be renewed.
-        let never_expires = !request.is_private() && mirrors.cache.is_fixed(request);
+        let never_expires = !request.is_private() && entries.cache.is_fixed(request);
         let own_directives = parse_header::<String>(&request.headers, &CACHE_CONTROL)
             .filter(|_| request.directives().only_if_cached);
         let directives = if never_expires {
@@ -172,7 +172,7 @@ impl<'a> FormerEntry<'a> {
         former.target.key.clone_from(&self.key);
         former.stripe_role = request.stripe_role;
         former.needs_verified = request.needs_verified;
-        let result = self.source.clone().read_entry(mirrors.cache.clone(), Arc::new(former)).await;
+        let result = self.source.clone().read_entry(entries.cache.clone(), Arc::new(former)).await;
         let response = miss_as_none(result).ok_or_log("a kept response cannot be read")??;
         if never_expires && self.contradicts_record(response.head.headers()).await {
             return None;
@@ -182,9 +182,9 @@ impl<'a> FormerEntry<'a> {
 
     /// Whether the entry's `headers` are those of another build than the kept one, which a later keep has taken in the current scope.
     async fn contradicts_record(&self, headers: &HeaderMap) -> bool {
-        let Self { mirrors, request, .. } = *self;
+        let Self { entries, request, .. } = *self;
         let Some(mirror_request) = request.mirror_request.as_deref() else { return false };
-        let reader = MirrorReader::for_step(mirrors, request, mirror_request);
+        let reader = MirrorReader::for_step(entries, request, mirror_request);
         let place = &mirror_request.located.place;
         RecordReader::load(reader, place).await.is_some_and(|records| {
             records.kept_file(place).is_some_and(|(_, file)| is_other_file(headers, file))
@@ -192,12 +192,12 @@ impl<'a> FormerEntry<'a> {
     }
 
     async fn is_readable(&self) -> bool {
-        let Self { mirrors, request, .. } = *self;
+        let Self { entries, request, .. } = *self;
         if request.is_private() {
             // Only kept entries are revoked on all members.
-            return mirrors.store.is_kept_anywhere(&self.key);
+            return entries.store.is_kept_anywhere(&self.key);
         }
-        let entry = mirrors.store.uncounted().reopen(&self.key).await;
+        let entry = entries.store.uncounted().reopen(&self.key).await;
         let entry = entry.ok_or_log("a kept response cannot be opened").flatten();
         let is_marked = entry.is_some_and(|entry| {
             entry.head.headers().get(IMPORTED_HEADER).is_some_and(|mark| mark == "1")
@@ -208,8 +208,8 @@ impl<'a> FormerEntry<'a> {
 
     /// Returns `None` if this member cannot tell, because its ledger is behind.
     async fn is_import_of_route(&self, is_marked: bool) -> Option<bool> {
-        let Self { mirrors, request, .. } = *self;
-        let source = mirrors.cache.record_source()?;
+        let Self { entries, request, .. } = *self;
+        let source = entries.cache.record_source()?;
         let kind = request.preset()?;
         let place = &request.mirror_request.as_ref()?.located.place;
         let Some(subject) = kind.subject(place) else { return Some(is_marked) };

@@ -6,8 +6,8 @@ use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::Algorithm;
 
+use super::entry_cache::MirrorEntries;
 use super::keys;
-use super::service::MirrorService;
 use crate::error::{ProxyError, miss_as_none};
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -17,12 +17,12 @@ use crate::upstream::OriginBody;
 /// Converts the hub's `redirect` for a `HEAD` request into a 200, if its digest and length match an imported file. The redirect then need
 /// not be followed.
 pub(super) async fn skip_redirect_if_imported(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
     redirect: &mut Response<OriginBody>,
 ) {
-    let len = imported_len(mirrors, request, mirror_request, redirect.headers()).await;
+    let len = imported_len(entries, request, mirror_request, redirect.headers()).await;
     let Some(len) = len.ok_or_log("an imported file cannot be read").flatten() else {
         return;
     };
@@ -34,7 +34,7 @@ pub(super) async fn skip_redirect_if_imported(
 }
 
 async fn imported_len(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
     redirect: &HeaderMap,
@@ -54,15 +54,15 @@ async fn imported_len(
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
     let path = request.original.path_and_query.clone();
     let request =
-        Arc::new(keys::build_request(mirrors, request, path, body_request, Method::HEAD, headers));
-    let bodies = &mirrors.bodies;
+        Arc::new(keys::build_request(entries, request, path, body_request, Method::HEAD, headers));
+    let bodies = &entries.bodies;
     // Skip a body that is being fetched. It was not imported, and the lookup below must not wait for the download.
     if bodies.in_flight.contains(request.key())
         || bodies.members().is_none() && !bodies.store.may_contain(request.key())
     {
         return Ok(None);
     }
-    let lookup = mirrors.cache.get(&request, Extensions::new).await;
+    let lookup = entries.cache.get(&request, Extensions::new).await;
     let Some(head) = miss_as_none(lookup)?.map(|response| response.head) else { return Ok(None) };
     let is_imported = head.status() == StatusCode::OK && seems_imported(head.headers());
     Ok((is_imported && head.headers().get(CONTENT_LENGTH) == Some(len)).then(|| len.clone()))

@@ -1,16 +1,13 @@
 //! [`ServiceCall`]: fetches one response from a mirror's service, handling logins, redirects and servers that reject `HEAD`.
-use std::sync::Arc;
-
 use http::header::{CONTENT_LENGTH, HOST, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use straightway_mirrors::Family;
 
-use super::centre_probe::{is_origin_centre, send_and_detect_centre};
 use super::fields::has_passed_node;
 use super::lfs_links::LinkScope;
 use super::member_links::ask_for_link;
 use super::reader::MirrorReader;
-use super::service::MirrorService;
+use super::service_client::ServiceClient;
 use super::{former, lfs, seeded};
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -42,7 +39,7 @@ pub(super) struct SkippedRedirect;
 
 /// Fetches one response from a mirror's service on behalf of the cache. Handles logins, redirects and servers that reject `HEAD`.
 pub(super) struct ServiceCall<'a> {
-    mirrors: &'a Arc<MirrorService>,
+    calls: &'a ServiceClient,
     client: &'a OriginClient,
     request: &'a ProxyRequest,
     mirror_request: &'a MirrorRequest,
@@ -55,24 +52,24 @@ pub(super) struct ServiceCall<'a> {
 
 impl<'a> ServiceCall<'a> {
     pub(super) fn new(
-        mirrors: &'a Arc<MirrorService>,
+        calls: &'a ServiceClient,
         request: &'a ProxyRequest,
         mirror_request: &'a MirrorRequest,
     ) -> Self {
         let route = &*request.route;
         let located = &*mirror_request.located;
-        let client = mirrors.origins.client_for(request);
+        let client = calls.entries.origins.client_for(request);
         let credentials =
             mirror_request.credentials.as_ref().or(route.settings.credentials.as_ref());
         let scope = located.resource.scope.as_deref();
         let login = TokenLogin::new(
-            &mirrors.tokens,
+            &calls.tokens,
             located.url_of(route, &located.root),
             scope,
             credentials,
         );
         Self {
-            mirrors,
+            calls,
             client,
             request,
             mirror_request,
@@ -105,7 +102,7 @@ impl<'a> ServiceCall<'a> {
             self.exchange(destination, &Method::GET, request_headers.clone()).await
         };
         let slot = body.map(|body| {
-            self.mirrors.redirects.slot(
+            self.calls.redirects.slot(
                 request,
                 self.mirror_request,
                 &body.etag,
@@ -134,8 +131,8 @@ impl<'a> ServiceCall<'a> {
         {
             return Ok(None);
         }
-        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
-        if self.mirrors.members().is_some()
+        let reader = MirrorReader::for_step(&self.calls.entries, self.request, self.mirror_request);
+        if self.calls.entries.members().is_some()
             && let Some(link) = ask_for_link(reader, path, body, request_headers).await
             && let Some(followed) = link
                 .download(self.client, route, request_headers)
@@ -174,7 +171,7 @@ impl<'a> ServiceCall<'a> {
         destination: &RequestDestination,
         request_headers: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
-        let hints = &self.mirrors.hints;
+        let hints = &self.calls.entries.hints;
         let url = self.mirror_request.key();
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {
@@ -227,7 +224,7 @@ impl<'a> ServiceCall<'a> {
         request_headers: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
-        let links = &self.mirrors.lfs_links;
+        let links = &self.calls.lfs.links;
         if let Some((repository, object)) = route.lfs_object(self.mirror_request.path())
             && let scope = (LinkScope {
                 route,
@@ -276,7 +273,8 @@ impl<'a> ServiceCall<'a> {
         };
         let send = |headers| self.send_once(destination, lfs_link, method, headers);
         let account = self
-            .mirrors
+            .calls
+            .entries
             .origins
             .accounts
             .of_step(self.request, method, &request_headers)
@@ -315,7 +313,7 @@ impl<'a> ServiceCall<'a> {
             method == Method::HEAD && matches!(self.mirror_request.step, MirrorStep::Name);
         if is_name && matches!(response.status().as_u16(), 302 | 307) {
             Box::pin(seeded::skip_redirect_if_imported(
-                self.mirrors,
+                &self.calls.entries,
                 self.request,
                 self.mirror_request,
                 &mut response,
@@ -346,7 +344,7 @@ impl<'a> ServiceCall<'a> {
         }
         let credentials =
             self.mirror_request.credentials.as_ref().or(route.settings.credentials.as_ref());
-        if !is_origin_centre(self.mirrors, self.request, credentials).await {
+        if !self.calls.centre.is_origin_centre(self.request, credentials).await {
             return None;
         }
         route.target_at_centre(url).map(RequestDestination::Origin)
@@ -359,9 +357,12 @@ impl<'a> ServiceCall<'a> {
         mut response: Response<OriginBody>,
     ) -> Response<OriginBody> {
         if response.status() == StatusCode::FOUND
-            && let Some(headers) =
-                former::headers_matching_redirect(self.mirrors, self.request, response.headers())
-                    .await
+            && let Some(headers) = former::headers_matching_redirect(
+                &self.calls.entries,
+                self.request,
+                response.headers(),
+            )
+            .await
         {
             *response.status_mut() = StatusCode::OK;
             *response.headers_mut() = headers;
@@ -394,8 +395,7 @@ impl<'a> ServiceCall<'a> {
                             link,
                         ));
                     }
-                    return Box::pin(lfs::locate(
-                        self.mirrors,
+                    return Box::pin(self.calls.lfs.locate(
                         self.client,
                         route,
                         object,
@@ -408,7 +408,7 @@ impl<'a> ServiceCall<'a> {
                 *request.method_mut() = method.clone();
                 *request.headers_mut() = request_headers;
                 *request.uri_mut() = target.path_and_query.clone().into();
-                send_and_detect_centre(self.mirrors, self.client, route, request).await
+                self.calls.centre.send_and_detect_centre(self.client, route, request).await
             }
         }
     }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use straightway_mirrors::IndexedFile;
 use tokio::time::{Instant, timeout};
 
+use super::served_index::ServedIndex;
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
 use crate::changes::{ChangeCounter, ChangeSnapshot};
@@ -34,8 +35,6 @@ const MAX_VERSIONS: usize = 32 * 1024;
 const FAMILY_COUNTERS: usize = 4096;
 /// Maximum path length of a tracked package index, in bytes.
 const MAX_TARGET_BYTES: usize = 256;
-/// How long after receiving an index a client is expected to request the files that belong to that index version.
-const INDEX_IN_USE_PERIOD: Duration = Duration::from_mins(1);
 /// Minimum interval between notifications to other members that an unchanged index was served.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 /// Before a package index is sent to a client, the other members are notified of its version. This is the timeout for that notification.
@@ -91,43 +90,6 @@ pub(super) enum IndexSearchResult {
     },
     Unlisted,
     Unsearchable,
-}
-
-/// One version of a package index that was served to a client.
-#[derive(Debug)]
-pub(super) struct ServedIndex {
-    pub(super) page: IndexPage,
-    /// A hash that identifies the index, its version, and the route and credentials that it was served for.
-    pub(super) id: u64,
-    /// When the node first saw this version.
-    pub(super) first_seen_ms: u64,
-    /// Whether the index was served stale, because the origin had failed.
-    pub(super) is_stale: bool,
-    /// The hash of the index's `ETag` or `Last-Modified`, if it has either.
-    validator_hash: Option<u64>,
-    last_served: Mutex<Instant>,
-    /// The hash that locates this index's entry in `IndexVersionTracker::validators`. That table drops unused entries first, so the entry is
-    /// marked as used whenever the index is served again.
-    validator_entry: u64,
-    /// The hashes that locate this index's entries in `IndexVersionTracker::families`. They are marked as used whenever the index is served
-    /// again, so that the table does not drop them.
-    family_entries: Box<[u64]>,
-}
-
-impl ServedIndex {
-    /// Whether the index was served so recently that its client may still request the files of this version.
-    pub(super) fn is_recently_served(&self) -> bool {
-        self.age() < INDEX_IN_USE_PERIOD
-    }
-
-    /// The time since a client last received the index.
-    pub(super) fn age(&self) -> Duration {
-        self.last_served.lock().elapsed()
-    }
-
-    fn mark_served(&self) {
-        *self.last_served.lock() = Instant::now();
-    }
 }
 
 impl Default for FamilyCounters {

@@ -1,134 +1,114 @@
 //! [`MirrorService`]: the proxy layer that turns a client's request to a mirror into cache requests.
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::request;
 use straightway_cache::Purge;
 
-use super::document_reader::DocumentReader;
-use super::early_bodies::EarlyBodies;
-use super::hub_facts::HubFacts;
-use super::installs::Installs;
-use super::lessons::PrefetchState;
-use super::lfs_links::LfsLinkCache;
-use super::page_spans::PageSpanCache;
+use super::ask::OriginResult;
+use super::entry_cache::MirrorEntries;
+use super::filler::EntryFiller;
+use super::for_buckets::BucketReader;
+use super::hot::{HotResponses, MirrorHit};
+use super::hub_reader::Hub;
+use super::lessons::Prefetcher;
+use super::own_names::OwnNames;
+use super::packages::Packages;
+use super::present::Presenter;
 use super::pulls::PullTable;
-use super::recent::{ResultCaches, ReusePolicy, StoredRevision};
-use super::redirects::RedirectCache;
-use super::revoked::RevocationDetector;
-use super::served::IndexVersionTracker;
-use super::tables::{TableCache, Tables};
-use crate::body::service::BodyService;
+use super::server::ServerHandle;
+use super::service_client::ServiceClient;
+use super::trial::OutageTrials;
 use crate::cache::service::HttpCache;
-use crate::clock::now_ms;
-use crate::origin::peers::Peers;
-use crate::origin::service::OriginService;
-use crate::shared::background::BackgroundTasks;
-use crate::shared::collapse::hints::UrlHints;
-use crate::shared::collapse::in_flight::InFlightTable;
-use crate::store::responses::ResponseStore;
-use crate::upstream::TokenCache;
+use crate::request::{ProxyRequest, StepOrigin};
 
-/// Handles the requests to all of a node's mirrors, and holds their shared state.
+/// Handles the requests to all of a node's mirrors. It has no table itself, but connects the parts that have them.
 #[derive(Debug)]
 pub(crate) struct MirrorService {
-    pub(crate) cache: Arc<HttpCache>,
-    pub(crate) bodies: Arc<BodyService>,
-    pub(crate) store: ResponseStore,
-    pub(crate) origins: Arc<OriginService>,
-    pub(super) in_flight: Arc<InFlightTable>,
-    pub(super) hints: Arc<UrlHints>,
-    pub(super) background: BackgroundTasks,
-    pub(crate) page_spans: PageSpanCache,
+    pub(crate) entries: Arc<MirrorEntries>,
+    pub(crate) server: ServerHandle,
+    pub(crate) calls: Arc<ServiceClient>,
+    pub(crate) own_names: OwnNames,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) buckets: BucketReader,
+    pub(crate) packages: Packages,
+    pub(crate) prefetcher: Arc<Prefetcher>,
+    pub(crate) trials: OutageTrials,
+    pub(crate) hot: HotResponses,
+    pub(crate) presenter: Presenter,
     pub(crate) pulls: PullTable,
-    pub(super) recent_results: ResultCaches,
-    pub(super) tables: Tables,
-    /// Compressed pages with the links of a public address.
-    pub(super) public_pages: TableCache<Bytes, { 48 << 20 }>,
-    pub(super) tokens: TokenCache,
-    pub(super) denials: RevocationDetector,
-    pub(super) document_reader: DocumentReader,
-    pub(super) prefetches: PrefetchState,
-    pub(super) installs: Installs,
-    pub(super) lfs_links: LfsLinkCache,
-    pub(super) early_bodies: EarlyBodies,
-    pub(super) hub_facts: HubFacts,
-    pub(super) redirects: RedirectCache,
-    pub(crate) index_versions: IndexVersionTracker,
+    filler: Arc<EntryFiller>,
 }
 
 impl MirrorService {
-    pub(crate) fn new(cache: Arc<HttpCache>) -> Self {
-        Self {
-            bodies: cache.bodies.clone(),
-            store: cache.store.clone(),
-            origins: cache.origins.clone(),
-            in_flight: cache.in_flight.clone(),
-            hints: cache.hints.clone(),
-            background: cache.background.clone(),
-            cache,
-            page_spans: PageSpanCache::default(),
-            pulls: PullTable::default(),
-            recent_results: ResultCaches::default(),
-            tables: Tables::default(),
-            public_pages: TableCache::default(),
-            tokens: TokenCache::default(),
-            early_bodies: EarlyBodies::default(),
-            hub_facts: HubFacts { started_ms: now_ms(), ..HubFacts::default() },
-            redirects: RedirectCache::default(),
-            denials: RevocationDetector::default(),
-            document_reader: DocumentReader::new(),
-            prefetches: PrefetchState::default(),
-            installs: Installs::default(),
-            lfs_links: LfsLinkCache::default(),
-            index_versions: IndexVersionTracker::default(),
-        }
+    pub(crate) fn new(cache: Arc<HttpCache>) -> Arc<Self> {
+        Arc::new_cyclic(|service: &Weak<Self>| {
+            let server = ServerHandle(service.clone());
+            let own_names = OwnNames { cache: cache.clone() };
+            let entries = Arc::new(MirrorEntries::new(cache, service.clone()));
+            let calls = Arc::new(ServiceClient::new(entries.clone()));
+            let hub = Arc::new(Hub::new(calls.clone()));
+            let prefetcher = Arc::new(Prefetcher::new(entries.clone(), hub.clone()));
+            let packages = Packages::new(
+                entries.clone(),
+                own_names.clone(),
+                server.clone(),
+                prefetcher.tasks.clone(),
+            );
+            Self {
+                filler: Arc::new(EntryFiller {
+                    entries: entries.clone(),
+                    own_names: own_names.clone(),
+                    calls: calls.clone(),
+                    hub: hub.clone(),
+                    indexes: packages.indexes.clone(),
+                    prefetcher: prefetcher.clone(),
+                }),
+                buckets: BucketReader::new(entries.clone(), hub.clone(), server.clone()),
+                trials: OutageTrials { entries: entries.clone(), server: server.clone() },
+                hot: HotResponses { entries: entries.clone(), indexes: packages.indexes.clone() },
+                presenter: Presenter::default(),
+                pulls: PullTable::default(),
+                entries,
+                server,
+                calls,
+                own_names,
+                hub,
+                packages,
+                prefetcher,
+            }
+        })
     }
 
     /// Applies a purge to the fetches in flight, and ends what the node has learned from hubs.
     pub(crate) fn mark_purged(&self, purge: &Purge) {
-        self.hub_facts.purged_ms.store(now_ms(), Ordering::Release);
-        self.in_flight.mark_purged(purge);
+        self.hub.mark_purged();
+        self.entries.in_flight.mark_purged(purge);
     }
 
-    /// The cluster that this node is a member of.
-    pub(super) fn members(&self) -> Option<&Peers> {
-        self.origins.members.as_ref()
-    }
-
-    /// Whether documents may be stored compressed. An earlier release would send such a replica to clients that do not accept gzip.
-    pub(super) async fn may_store_gzip(&self) -> bool {
-        let Some(members) = self.members() else { return true };
-        Box::pin(members.all_decode_gzip()).await
-    }
-
-    /// Returns a version number that changes whenever this node's cached responses change, or `None` if a disk is unresponsive.
-    pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
-        Some(StoredRevision {
-            cache: self.store.revision()?,
-            purge_count: self.in_flight.purge_count(),
-        })
-    }
-
-    /// Returns the current cache revision, for tagging a result that is about to be computed. Returns `None` if a disk is unresponsive, or
-    /// while a purge spreads through the cluster, because the result could then include purged data.
-    pub(super) fn settled_revision(&self) -> Option<StoredRevision> {
-        let revision = self.stored_revision();
-        let members = self.members();
-        revision.filter(|_| !members.is_some_and(Peers::is_purge_spreading))
-    }
-
-    /// Returns the reuse policy for a result that is about to be computed from cached responses. Call it before reading them, so that
-    /// concurrent changes are detected. `may_lag` allows the result to be briefly outdated.
-    pub(super) fn reuse_policy(&self, may_lag: bool) -> ReusePolicy {
-        ReusePolicy::new(self.settled_revision(), self.members().is_some(), may_lag)
+    /// Updates the download statistics for a hit from [`HotResponses::find_hot`], if the hit counts as a pull of an artifact.
+    pub(crate) fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
+        if let Some(pull) = &hit.pull {
+            self.pulls.count(pull, address);
+        }
     }
 
     /// The number of running background tasks, including those of the cache.
     pub(crate) fn background_tasks(&self) -> usize {
         // Count twice. A task of one kind may start a task of the other kind and finish between the reads of the two counters, so a single
         // count could miss both.
-        let count = || self.bodies.background.running() + self.prefetches.tasks.running();
+        let count = || self.entries.bodies.background.running() + self.prefetcher.tasks.running();
         count().max(count())
+    }
+}
+
+impl StepOrigin for MirrorService {
+    fn make_entry(
+        self: Arc<Self>,
+        request: &ProxyRequest,
+        outgoing: request::Parts,
+    ) -> BoxFuture<'_, OriginResult> {
+        self.filler.clone().make_entry(request, outgoing)
     }
 }

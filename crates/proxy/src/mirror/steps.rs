@@ -5,6 +5,7 @@ use futures_util::future::BoxFuture;
 use http::Extensions;
 use straightway_caching::Forward;
 
+use super::pulls::{Pull, PullTable};
 use crate::cache::response::ProxyResponse;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
@@ -57,6 +58,20 @@ impl StepSource {
                 cache.bypass(&request, Forward::Miss, Extensions::new()).await
             }
             _ => cache.get(&request, Extensions::new).await,
+        }
+    }
+
+    /// Counts `pull`, unless this is a dry run.
+    pub(super) fn count_pull(
+        &self,
+        pulls: &PullTable,
+        pull: Option<&Pull>,
+        client_request: &ProxyRequest,
+    ) {
+        if let Some(pull) = pull
+            && !matches!(self, Self::DryRun(_))
+        {
+            pulls.count(pull, client_request.client.address);
         }
     }
 

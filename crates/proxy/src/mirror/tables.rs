@@ -1,4 +1,4 @@
-//! [`Tables`]: what the node has parsed from file lists, package indexes, records and descriptions, once for each version of them.
+//! [`TableCache`]: what the node has parsed from file lists, package indexes, records and descriptions, once for each version of them.
 //!
 //! A table grants nothing. Its user first finds the response or record from which it was made, with the client's own cache keys, so a
 //! table has the same readers and ends with its source.
@@ -6,64 +6,20 @@ use std::cmp::Reverse;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::{Arc, Weak};
 
-use http::HeaderValue;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
+use straightway_mirrors::FileTable;
 use straightway_mirrors::record::{ArtifactRecord, file_table};
-use straightway_mirrors::{FileTable, ReleaseTable};
 
 use crate::bounded_table::BoundedTable;
 
 /// The memory limit for the tables of lists, and separately of records. 200,000 files take about 40 MB.
 pub(super) const MAX_TABLE_BYTES: usize = 128 << 20;
-/// The memory limit for the tables of package indexes. Those of a project with 400 packages take about 10 MB.
-const MAX_INDEX_TABLE_BYTES: usize = 64 << 20;
 /// The estimated memory of a cache entry without rows.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// Maximum number of files to check when deciding whether a client may see an imported artifact. One readable file is enough.
 const MAX_ACCESS_CHECK_FILES: usize = 256;
-
-#[derive(Debug, Default)]
-pub(super) struct Tables {
-    pub(super) lists: TableCache<ListTable, MAX_TABLE_BYTES>,
-    pub(super) records: TableCache<RecordTable, MAX_TABLE_BYTES>,
-
-    pub(super) releases: TableCache<ReleaseTable, MAX_INDEX_TABLE_BYTES>,
-    pub(super) commits: TableCache<NamedCommit, { 4 << 20 }>,
-}
-
-/// Pairs a table with the memory that its cache counts for it. That cache holds one table of any size, because the longest index is the
-/// worst one to read again for each file.
-pub(super) fn with_weight(table: ReleaseTable) -> (ReleaseTable, usize) {
-    let bytes = table.memory_bytes().min(MAX_INDEX_TABLE_BYTES / 4 * 3);
-    (table, bytes)
-}
-
-/// The commit that a document names for a revision, and whether that document is a description rather than a list of branches.
-pub(super) type NamedCommit = Option<(String, bool)>;
-
-/// The table of the stored pages of a commit's file list.
-#[derive(Debug)]
-pub(super) struct ListTable {
-    pub(super) files: Arc<FileTable>,
-    /// The paths of the pages that were read.
-    pub(super) pages: Vec<String>,
-    pub(super) end: ListEnd,
-    /// The `ETag` or date of the missing page, if that is stored but malformed. Reading it again would not help.
-    pub(super) malformed_version: Option<HeaderValue>,
-    /// Whether the hub has answered the first page with 404, as one that serves only files does.
-    pub(super) is_not_found: bool,
-}
-
-/// Why no further page of a list was read. Only a complete list proves that a file is absent.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum ListEnd {
-    Complete,
-    TooLong,
-    /// The page at this path was not available.
-    Missing(String),
-}
 
 #[derive(Debug)]
 pub(super) struct RecordTable {

@@ -2,7 +2,8 @@
 //!
 //! A trial reads only this node's cache, and no file's body. It counts as no hit or pull, and does not affect eviction.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::BoxFuture;
 use http::header::ACCEPT;
@@ -10,9 +11,10 @@ use http::{HeaderMap, HeaderValue, Method, Uri};
 use straightway_caching::Failure;
 use straightway_mirrors::{Family, StorageForm};
 
+use super::entry_cache::MirrorEntries;
 use super::keys::{KeyScope, key_suffixes};
-use super::lists::ACCEPT_TABLE;
-use super::service::MirrorService;
+use super::media_type::ACCEPT_TABLE;
+use super::server::{ServerHandle, Stage};
 use super::steps::{DryRun, MirrorResult, StepSource};
 use crate::cache::decision::LookupDecision;
 use crate::cache::respond::respond;
@@ -50,15 +52,22 @@ pub enum TrialOutcome {
 }
 
 struct OutageDryRun {
-    mirrors: Arc<MirrorService>,
+    entries: Arc<MirrorEntries>,
     /// Whether the request has led to a body that this node does not have whole.
     lacks_body: AtomicBool,
 }
 
-impl MirrorService {
+/// Runs the trials.
+#[derive(Debug)]
+pub(crate) struct OutageTrials {
+    pub(super) entries: Arc<MirrorEntries>,
+    pub(super) server: ServerHandle,
+}
+
+impl OutageTrials {
     /// Tries `uri`, which `route` maps to `located`, and whose keys begin with `stem`.
     pub(crate) async fn try_without_service(
-        self: &Arc<Self>,
+        &self,
         route: &Arc<Route>,
         uri: &Uri,
         located: &LocatedResource,
@@ -79,14 +88,21 @@ impl MirrorService {
             headers,
             ClientInfo::default(),
         ));
-        let can_tell =
-            || !self.store.is_stalled() && self.members().is_none_or(Peers::is_surely_current);
+        let can_tell = || {
+            !self.entries.store.is_stalled()
+                && self.entries.members().is_none_or(Peers::is_surely_current)
+        };
         let Some(preset) = route.preset().filter(|_| can_tell()) else {
             return TrialOutcome::Unknown;
         };
-        let run =
-            Arc::new(OutageDryRun { mirrors: self.clone(), lacks_body: AtomicBool::new(false) });
-        let result = self.serve(&request, preset, StepSource::DryRun(run.clone())).await;
+        let run = Arc::new(OutageDryRun {
+            entries: self.entries.clone(),
+            lacks_body: AtomicBool::new(false),
+        });
+        let result = self
+            .server
+            .serve_from(Stage::Rules(StepSource::DryRun(run.clone())), &request, preset)
+            .await;
         if result.as_ref().is_ok_and(|response| response.head.status().as_u16() < 400) {
             return TrialOutcome::Served;
         }
@@ -94,8 +110,10 @@ impl MirrorService {
             return TrialOutcome::Refused(message);
         }
         let is_document = matches!(located.resource.form, StorageForm::Document(_));
-        let is_member = self.members().is_some();
-        let outcome = if is_member && (run.lacks_body.load(Relaxed) || !self.store.is_kept(stem)) {
+        let is_member = self.entries.members().is_some();
+        let outcome = if is_member
+            && (run.lacks_body.load(Relaxed) || !self.entries.store.is_kept(stem))
+        {
             TrialOutcome::Elsewhere
         } else {
             match self.find_other_readers(&request, located, stem).await {
@@ -128,10 +146,12 @@ impl MirrorService {
                     credentials: None,
                     index_entry: Arc::default(),
                 };
-                key_suffixes(scope, self, request, &anonymous).iter().any(|end| key.ends_with(end))
+                key_suffixes(scope, &self.entries, request, &anonymous)
+                    .iter()
+                    .any(|end| key.ends_with(end))
             })
         };
-        let store = self.store.uncounted();
+        let store = self.entries.store.uncounted();
         let mut keys = store.sorted_keys(&format!("{stem}#"), MAX_KEYS).await;
         keys.push(stem.to_owned());
         let mut outcome = None;
@@ -157,7 +177,7 @@ impl MirrorService {
             }
             outcome.get_or_insert(TrialOutcome::Failed);
         }
-        outcome.unwrap_or(if self.members().is_some() {
+        outcome.unwrap_or(if self.entries.members().is_some() {
             TrialOutcome::Elsewhere
         } else {
             TrialOutcome::Failed
@@ -168,8 +188,8 @@ impl MirrorService {
 impl DryRun for OutageDryRun {
     fn get<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, MirrorResult> {
         Box::pin(async move {
-            let cache = &self.mirrors.cache;
-            let store = self.mirrors.store.uncounted();
+            let cache = &self.entries.cache;
+            let store = self.entries.store.uncounted();
             let candidate = cache.look_up_in(&store, request, true).await;
             let lacks_body = match &candidate.response {
                 Some(response) => response.entry().is_some_and(|entry| {

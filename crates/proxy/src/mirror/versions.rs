@@ -2,7 +2,7 @@
 //!
 //! The node records each index version that it serves. A later request for a listed file carries a [`FileListing`], which lets the cache
 //! detect whether its copy belongs to that version. So the files of an unchanged index need no origin request.
-mod ahead;
+pub(super) mod ahead;
 mod base_urls;
 mod refresh;
 
@@ -19,16 +19,20 @@ use straightway_mirrors::{
 };
 use tokio::time::timeout;
 
+use super::entry_cache::MirrorEntries;
 use super::fields::is_outage;
-use super::hot::ResponseDependencies;
-use super::index_tables::IndexSource;
-use super::keys;
+use super::hot::basis::ResponseDependencies;
+use super::index_tables::{IndexSource, ReleaseTables};
+use super::lookup::ResourceLookup;
 use super::reader::{ReadFailure, internal_request};
-use super::served::{IndexSearchResult, ServedIndex, index_notification, route_and_credentials};
-use super::service::MirrorService;
+use super::served::{
+    IndexSearchResult, IndexVersionTracker, index_notification, route_and_credentials,
+};
+use super::served_index::ServedIndex;
+use super::server::{ServerHandle, Stage};
 use super::steps::{MirrorResult, StepSource};
-use super::visit::MirrorHandler;
 use super::visit::forms::OtherFormat;
+use super::{coding, keys};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
@@ -47,29 +51,27 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum size of an index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
 
-impl MirrorService {
-    /// Answers a request for a package index or for a file listed in an index.
-    pub(super) fn serve_with_index<'a>(
-        self: &'a Arc<Self>,
-        client_request: &'a Arc<ProxyRequest>,
-        preset: &'static dyn Preset,
-        located: LocatedResource,
-        ties: IndexRelations,
-    ) -> BoxFuture<'a, MirrorResult> {
-        match preset.repodata_format(&located.place.path) {
-            Some(format) if client_request.method == Method::GET => {
-                Box::pin(self.serve_repodata(client_request, preset, located, ties, format))
-            }
-            _ if ahead::is_observed(client_request) => {
-                Box::pin(self.serve_and_fetch_ahead(client_request, preset, located, ties))
-            }
-            _ => self.serve_tracked(client_request, preset, located, ties),
-        }
+/// Serves package indexes and the files that they list, and searches them for links and digests.
+#[derive(Debug)]
+pub(crate) struct PackageIndexes {
+    pub(super) entries: Arc<MirrorEntries>,
+    server: ServerHandle,
+    pub(super) tables: Arc<ReleaseTables>,
+    pub(crate) index_versions: IndexVersionTracker,
+}
+
+impl PackageIndexes {
+    pub(super) fn new(
+        entries: Arc<MirrorEntries>,
+        server: ServerHandle,
+        tables: Arc<ReleaseTables>,
+    ) -> Self {
+        Self { entries, server, tables, index_versions: IndexVersionTracker::default() }
     }
 
     /// Serves an index or a listed file. Tracks which index version clients have received, so that they get the files that match that
     /// version.
-    fn serve_tracked<'a>(
+    pub(super) fn serve_tracked<'a>(
         self: &'a Arc<Self>,
         client_request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
@@ -101,7 +103,7 @@ impl MirrorService {
                 located.set_listing(listing);
             }
             let mut response =
-                self.serve_resource(client_request, preset, located, StepSource::Cache).await?;
+                self.server.serve_from(Stage::Lookup(located), client_request, preset).await?;
             // Do not reuse the response for a link that may be signed, because access through a signed link expires.
             let may_be_signed = !watches.is_empty() && client_request.uri.query().is_some();
             if ties.duty.is_some() || may_be_signed {
@@ -115,11 +117,11 @@ impl MirrorService {
                 if let Some(OtherFormat(accept)) = response.head.extensions().get() {
                     (*accept).clone_into(&mut page.accept);
                 }
-                self.drop_replaced_table(index_of(client_request, &page), &response);
+                self.tables.drop_replaced_table(index_of(client_request, &page), &response);
                 let page_to_refresh =
                     (ties.duty == Some(PathAction::RefreshIndexedFiles)).then(|| page.clone());
                 let note = index_notification(client_request, ties.describes, page, &response);
-                let members = self.members();
+                let members = self.entries.members();
                 if let Some(recorded_index) = self.index_versions.record_served(note, members).await
                 {
                     // Do not reuse an index that belongs to several families (index groups), because the tables could evict one of those
@@ -147,7 +149,7 @@ impl MirrorService {
     /// If the file is mutable, the index is revalidated first, so that the cache does not store a newer file with an older index.
     /// `must_revalidate` also forces this revalidation. Set it if the file recently failed its digest check.
     pub(super) async fn current_entry(
-        self: &Arc<Self>,
+        &self,
         request: &ProxyRequest,
         mirror_request: &MirrorRequest,
         must_revalidate: bool,
@@ -226,7 +228,7 @@ impl MirrorService {
     /// A cache hit never reaches the storage server, which would check the link's signature. Instead, the node accepts the link for as long
     /// as the index lists the file for this client. It rechecks the index once per `ttl`. During an outage, the link stays valid.
     async fn is_link_valid(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
         located: &LocatedResource,
         index: &ServedIndex,
@@ -245,11 +247,16 @@ impl MirrorService {
             let source = StepSource::Origin;
             let (request, page_resource) =
                 page_request(client_request, route_and_credentials(client_request).1, page)?;
-            let (visit, _) =
-                MirrorHandler::new(self, &request, preset, *page_resource, source.clone());
+            let (lookup, _) = ResourceLookup::new(
+                &self.entries,
+                &request,
+                preset,
+                *page_resource,
+                source.clone(),
+            );
             // Bypass the cache, so that the stored page is not replaced while other clients still use its links.
             match source
-                .read_entry(self.cache.clone(), visit.request(MirrorStep::Whole, None))
+                .read_entry(self.entries.cache.clone(), lookup.request(MirrorStep::Whole, None))
                 .await
             {
                 Ok(response) if response.head.status() == StatusCode::OK => {
@@ -281,7 +288,7 @@ impl MirrorService {
     /// Looks up the requested file in the package indexes that were recently served with this client's credentials. The result tells the
     /// cache which version of the file the client expects.
     async fn find_listing(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
@@ -346,7 +353,7 @@ impl MirrorService {
             let digest_text = digest.as_deref().unwrap_or_default();
             let credentials = route_and_credentials(client_request).1;
             let credentials = credentials.map(HeaderValue::as_bytes).unwrap_or_default();
-            let secret = self.store.original_secret();
+            let secret = self.entries.store.original_secret();
             Some(keys::hash(
                 secret,
                 &[index.page.path.as_bytes(), digest_text.as_bytes(), credentials],
@@ -367,7 +374,7 @@ impl MirrorService {
 
     /// Searches one version of an index for the requested file, and caches the result.
     async fn search_index(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
@@ -425,7 +432,7 @@ impl MirrorService {
         index: ProxyResponse,
         search: Search,
     ) -> Result<Option<IndexEntry>, ReadFailure> {
-        let table = self.index_table(source, index).await?;
+        let table = self.tables.index_table(source, index).await?;
         let mut entry = IndexEntry::default();
         Ok(search.run(&table, &mut entry).then_some(entry))
     }
@@ -433,7 +440,7 @@ impl MirrorService {
     /// Generates a response locally from a cached document. Depending on `duty`, the body is the document's checksum, or the document
     /// edited to say whether clients must log in. Returns `None` if the origin's response should be used instead.
     async fn generate_response(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
@@ -485,7 +492,7 @@ impl MirrorService {
 
     /// Fetches an index through the mirror with `credentials`. Fails unless the status is 200.
     async fn fetch_index(
-        self: &Arc<Self>,
+        &self,
         client_request: &ProxyRequest,
         credentials: Option<&HeaderValue>,
         page: &IndexPage,
@@ -495,8 +502,8 @@ impl MirrorService {
             page_request(client_request, credentials, page).ok_or(ReadFailure::Unavailable)?;
         located.set_listing(FileListing { rule, ..FileListing::default() });
         let preset = client_request.preset().ok_or(ReadFailure::Unavailable)?;
-        let visit = self.serve_resource(&request, preset, *located, StepSource::Cache);
-        let mut index = Box::pin(visit).await?;
+        let serving = self.server.serve_from(Stage::Lookup(*located), &request, preset);
+        let mut index = Box::pin(serving).await?;
         // Do not reuse a response generated from this index, because it depends on which index version the client has received.
         ResponseDependencies::prevent_reuse(&mut index);
         match index.head.status() {
@@ -540,7 +547,7 @@ fn page_request(
 }
 
 async fn take_text(index: &mut ProxyResponse) -> Result<Vec<u8>, ReadFailure> {
-    super::coding::decode(index);
+    coding::decode(index);
     let body = std::mem::replace(&mut index.body, ProxyBody::Empty);
     let mut body = body.into_delivery().ok_or(ReadFailure::Unavailable)?;
     let mut buffer = Vec::new();

@@ -72,11 +72,11 @@ impl LocalCache {
 
     /// Returns the maximum size of a file that the mirror `route` can cache.
     pub fn max_len(&self, route: &Route) -> u64 {
-        self.mirrors.bodies.route_max_object_bytes(route, Some(0))
+        self.mirrors.entries.bodies.route_max_object_bytes(route, Some(0))
     }
 
     fn store(&self) -> &ResponseStore {
-        &self.mirrors.store
+        &self.mirrors.entries.store
     }
 
     fn keys(
@@ -144,7 +144,7 @@ impl LocalCache {
         let has_been_full = store.has_been_full();
         let keys = probes.iter().map(|probe| match probe {
             Probe::Body { stem, etag: Some(etag), .. } => {
-                body_key(&self.mirrors, stem, etag.as_bytes()).into()
+                body_key(&self.mirrors.entries, stem, etag.as_bytes()).into()
             }
             Probe::Head(key) | Probe::Document(key) | Probe::Body { stem: key, .. } => {
                 std::borrow::Cow::from(key)

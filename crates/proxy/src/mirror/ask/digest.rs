@@ -4,15 +4,15 @@ mod listed;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::header::{CONTENT_LENGTH, ETAG};
+use http::header::ETAG;
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body::Body as _;
 use straightway_mirrors::{Digest, FreshnessClass, HubRequest, IndexEntry, StorageForm};
 
-use self::listed::ListVerdict;
-use super::MirrorFetch;
+use self::listed::ListCheck;
+use super::EntryFetch;
+use crate::mirror::fetch_error::IndexReadError;
 use crate::mirror::fields;
-use crate::mirror::index::IndexReadError;
 use crate::request::CONDITIONAL_HEADERS;
 use crate::request::mirrored::{
     DIGEST_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER, parse_header, set_header,
@@ -27,7 +27,7 @@ pub(super) struct PendingLookup<'a> {
     pub(super) is_early: bool,
 }
 
-impl MirrorFetch<'_> {
+impl EntryFetch<'_> {
     /// Whether the response will probably need the index's digest, so that both should be requested at once. The index of a mutable file
     /// is read afterwards, because it must not be older than the file.
     pub(super) fn expects_digest_in_index(&self, request_headers: &HeaderMap) -> bool {
@@ -38,7 +38,7 @@ impl MirrorFetch<'_> {
             && !matches!(step, MirrorStep::Body(_))
             && !self.only_answers_head()
             && !CONDITIONAL_HEADERS.iter().any(|name| request_headers.contains_key(name))
-            && !self.mirrors.hints.has(&located.root, UrlHint::StatesDigests)
+            && !self.entries.hints.has(&located.root, UrlHint::StatesDigests)
     }
 
     /// Whether this is the anonymous name entry of a plain file, which needs no digest. The exception is an entry that the node requests
@@ -75,15 +75,18 @@ impl MirrorFetch<'_> {
             .first_server_headers()
             .find_map(|headers| self.preset.promised_digest(headers));
         let mut relayed_digest = fields::relayed_digest(self.preset, followed);
+        let list = self
+            .hub_access()
+            .map(|access| ListCheck { access, mirror_request: self.mirror_request });
         let mut is_unconfirmed = false;
-        if self.hub_request.is_some() {
+        if let Some(list) = &list {
             let is_relayed = origin_digest.is_none()
                 && followed.first_server_headers().all(|hop| HubRequest::commit_of(hop).is_none());
             let stated = if is_relayed { &mut relayed_digest } else { &mut origin_digest };
-            is_unconfirmed = Box::pin(self.apply_list(followed, stated, stored_headers)).await?;
+            is_unconfirmed = Box::pin(list.apply_list(followed, stated, stored_headers)).await?;
         }
         if located.resource.form == StorageForm::File && origin_digest.is_some() {
-            self.mirrors.hints.insert(&located.root, UrlHint::StatesDigests);
+            self.entries.hints.insert(&located.root, UrlHint::StatesDigests);
         }
         // For a Git LFS object, the stated digest only repeats the digest in the client's path, so it does not prove that the response is
         // the file.
@@ -104,8 +107,11 @@ impl MirrorFetch<'_> {
                 .await?;
             }
         }
-        if is_unconfirmed && matches!(step, MirrorStep::Name) {
-            self.restrict_name(followed, stored_headers);
+        if let Some(list) = &list
+            && is_unconfirmed
+            && matches!(step, MirrorStep::Name)
+        {
+            list.restrict_name(followed, stored_headers);
         }
         // The response may be the real file with a wrong `Content-Type`. Make the digest check mandatory, so that a web page is rejected
         // before it is stored.
@@ -120,37 +126,6 @@ impl MirrorFetch<'_> {
             fields::forbid_storing(stored_headers);
         }
         Ok(())
-    }
-
-    /// Corrects the `stated` digest of a hub's file by its commit's list, and returns whether it stays unconfirmed. Fails with 409 if a
-    /// body's name entry is wrong.
-    async fn apply_list(
-        &self,
-        followed: &FollowedResponse,
-        stated: &mut Option<Digest>,
-        stored_headers: &mut HeaderMap,
-    ) -> Result<bool, IndexReadError> {
-        let step = &self.mirror_request.step;
-        if let MirrorStep::Body(name) = step {
-            if self.refutes_name(followed, name).await {
-                return Err(IndexReadError::Status(StatusCode::CONFLICT));
-            }
-            return Ok(false);
-        }
-        let mut len = stored_headers.get("x-linked-size").cloned();
-        let verdict = self.consult_list(followed, stated.as_ref()).await;
-        if let ListVerdict::Overridden(file) = &verdict {
-            stated.clone_from(&file.digest);
-            len = Some(file.len.into());
-        }
-        // Only the hub's length tells such a file from an error page of its storage.
-        if matches!(step, MirrorStep::Name)
-            && stated.as_ref().is_some_and(|digest| !digest.is_verifiable())
-            && let Some(len) = len
-        {
-            stored_headers.insert(CONTENT_LENGTH, len);
-        }
-        Ok(matches!(verdict, ListVerdict::Unconfirmed))
     }
 
     /// Adds the file's expected digest to `stored_headers`, before they are stored.
@@ -236,7 +211,7 @@ impl MirrorFetch<'_> {
         }
         let mirror_request =
             &MirrorRequest { index_entry: Arc::default(), ..self.mirror_request.clone() };
-        let repeated = MirrorFetch { mirror_request, ..*self };
+        let repeated = EntryFetch { mirror_request, ..*self };
         Ok(Box::pin(repeated.index_entry()).await?.digest.clone())
     }
 
@@ -250,7 +225,7 @@ impl MirrorFetch<'_> {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
         if let Some(hasher) = hasher {
-            self.mirrors.bodies.verify(self.request, &hasher)?;
+            self.entries.bodies.verify(self.request, &hasher)?;
         }
         Ok(response)
     }

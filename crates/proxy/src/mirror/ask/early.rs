@@ -4,7 +4,7 @@ use http::{HeaderMap, Method};
 use straightway_mirrors::StorageForm;
 use tokio::sync::OwnedMutexGuard;
 
-use super::MirrorFetch;
+use super::EntryFetch;
 use crate::mirror::early_bodies::EarlyBody;
 use crate::mirror::keys;
 use crate::mirror::send::{RequestDestination, ServiceCall};
@@ -18,18 +18,18 @@ pub(super) struct EarlyDownload {
     response: Option<Box<FollowedResponse>>,
 }
 
-impl MirrorFetch<'_> {
+impl EntryFetch<'_> {
     /// Reserves the download, if this request is for a name entry whose body is missing and announced.
     pub(super) async fn claim_download(&self) -> Option<EarlyDownload> {
         if !matches!(self.mirror_request.step, MirrorStep::Name) {
             return None;
         }
-        let body = self.mirrors.early_bodies.claim(self.mirror_request)?;
+        let body = self.entries.early_bodies.claim(self.mirror_request)?;
         if self.mirror_request.form() == StorageForm::File {
             if Box::pin(self.may_have_file()).await {
                 return None;
             }
-            self.mirrors.hints.insert(self.mirror_request.key(), UrlHint::Downloaded);
+            self.entries.hints.insert(self.mirror_request.key(), UrlHint::Downloaded);
         }
         Some(EarlyDownload { body, response: None })
     }
@@ -37,11 +37,11 @@ impl MirrorFetch<'_> {
     /// Whether the cache has any entry for the file's URL. The key of its body is unknown until the service has answered.
     async fn may_have_file(&self) -> bool {
         let located = &self.mirror_request.located;
-        let store = &self.mirrors.store;
+        let store = &self.entries.store;
         let spelled_url = located.client_spelling.as_ref().map(|target| &target.key);
         for url in std::iter::once(&located.target.key).chain(spelled_url) {
-            if self.mirrors.hints.has(url, UrlHint::Downloaded)
-                || self.mirrors.in_flight.contains(url)
+            if self.entries.hints.has(url, UrlHint::Downloaded)
+                || self.entries.in_flight.contains(url)
                 || store.may_contain(url)
                 || store.may_contain(self.request.key())
                 || !store.sorted_keys(&format!("{url}#"), 1).await.is_empty()
@@ -88,7 +88,7 @@ impl MirrorFetch<'_> {
         let step =
             SharedBodyId::from_headers(name_headers).map_or(MirrorStep::Whole, MirrorStep::Body);
         let body_request = MirrorRequest { step, ..self.mirror_request.clone() };
-        let cache_key = keys::key(self.mirrors, self.request, &body_request);
+        let cache_key = keys::key(self.entries, self.request, &body_request);
         *early_download.body = EarlyBody::Open { cache_key, response };
     }
 }

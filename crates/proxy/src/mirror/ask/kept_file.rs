@@ -13,20 +13,29 @@ use percent_encoding::percent_decode_str;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Digest, HubQuery, HubRequest};
 
-use super::MirrorFetch;
 use crate::logged::LoggedResult as _;
+use crate::mirror::fetch_error::IndexReadError;
 use crate::mirror::fields::forbid_storing;
-use crate::mirror::index::IndexReadError;
-use crate::mirror::reader::{MirrorReader, NodePath};
+use crate::mirror::hub_reader::HubReader;
+use crate::mirror::reader::NodePath;
 use crate::mirror::recorded::{RecordReader, file_len, is_other_file};
 use crate::mirror::scopes::readable_former_key;
+use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    DIGEST_HEADER, IMPORTED_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, name_grants_access,
-    parse_header, set_header,
+    DIGEST_HEADER, IMPORTED_HEADER, MirrorRequest, MirrorStep, SharedBodyId, WITNESS_HEADER,
+    name_grants_access, parse_header, set_header,
 };
 use crate::upstream::OriginError;
 
-impl MirrorFetch<'_> {
+/// A request for an entry that may be kept.
+pub(super) struct KeptGuard<'a> {
+    pub(super) reader: HubReader<'a>,
+    pub(super) request: &'a ProxyRequest,
+    pub(super) mirror_request: &'a MirrorRequest,
+    pub(super) hub_request: Option<&'a HubRequest>,
+}
+
+impl KeptGuard<'_> {
     /// Judges the service's response for a kept file by the `headers` to be stored. Returns `true` if the stored entry, which has
     /// `request_etag`, is to be renewed in its place. Fails if the kept file has to answer as in an outage.
     pub(super) async fn guard_kept_file(
@@ -34,12 +43,11 @@ impl MirrorFetch<'_> {
         headers: &mut HeaderMap,
         request_etag: Option<&HeaderValue>,
     ) -> Result<bool, IndexReadError> {
-        let Self { mirrors, request, mirror_request, .. } = *self;
+        let Self { reader, request, mirror_request, .. } = *self;
         if mirror_request.resource().digest.is_some() {
             return self.guard_kept_blob(headers, request_etag).await;
         }
-        let reader = MirrorReader::for_step(mirrors, request, mirror_request);
-        let records = RecordReader::load(reader, &mirror_request.located.place).await;
+        let records = RecordReader::load(*reader, &mirror_request.located.place).await;
         let recorded =
             records.as_ref().and_then(|records| records.kept_file(&mirror_request.located.place));
         let contradicts_record = |headers: &HeaderMap| {
@@ -76,7 +84,7 @@ impl MirrorFetch<'_> {
             stored.contains_key(IMPORTED_HEADER) && !states_other_bytes(stored, headers)
         });
         if is_other || !may_be_same {
-            mirrors.cache.warn_republished(request);
+            reader.entries.cache.warn_republished(request);
         }
         if renewed.is_some() {
             return Ok(true);
@@ -119,7 +127,7 @@ impl MirrorFetch<'_> {
 
     /// Returns `None` if the blob to which a name entry points is not stored.
     async fn blob_headers(&self, name: &HeaderMap) -> Option<HeaderMap> {
-        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
+        let reader = self.reader;
         let path = NodePath {
             path_and_query: self.request.original.path_and_query.clone(),
             located: self.mirror_request.located.clone(),
@@ -136,7 +144,7 @@ impl MirrorFetch<'_> {
         headers: &HeaderMap,
     ) -> Result<(), IndexReadError> {
         if self.contradicts_kept_commit(headers).await == Some(true) {
-            self.mirrors.cache.warn_republished(self.request);
+            self.reader.entries.cache.warn_republished(self.request);
             return Err(republished_error());
         }
         Ok(())
@@ -149,8 +157,7 @@ impl MirrorFetch<'_> {
         // Only the hub states a commit. A gateway's page does not, and must stay able to revoke a login.
         let stated_commit = HubRequest::commit_of(headers)?;
         let commit = hub_request.commit().unwrap_or(stated_commit);
-        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
-        let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;
+        let records = self.reader.records(&hub_request.repository).await?;
         let record = records
             .all()
             .into_iter()
@@ -166,19 +173,20 @@ impl MirrorFetch<'_> {
         match self.headers_under(self.request.key()).await {
             Some(headers) => Some(headers),
             None => {
-                self.headers_under(&readable_former_key(self.mirrors, self.request).await?).await
+                self.headers_under(&readable_former_key(self.reader.entries, self.request).await?)
+                    .await
             }
         }
     }
 
     async fn headers_under(&self, key: &str) -> Option<HeaderMap> {
-        let entry = self.mirrors.store.uncounted().reopen(key).await;
+        let entry = self.reader.entries.store.uncounted().reopen(key).await;
         let entry = entry.ok_or_log("a kept response cannot be opened")??;
         (entry.head.status() == StatusCode::OK).then(|| entry.head.headers().clone())
     }
 
     async fn is_stored_whole(&self) -> bool {
-        let Some(source) = self.mirrors.cache.record_source() else { return false };
+        let Some(source) = self.reader.entries.cache.record_source() else { return false };
         let urls = [self.mirror_request.key().to_owned()];
         source.are_stored(&urls).await.contains(&true)
     }

@@ -3,16 +3,15 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Family, FreshnessClass, StorageForm};
 
-use super::MirrorFetch;
-use crate::mirror::index::IndexReadError;
+use super::kept_file::KeptGuard;
+use crate::mirror::fetch_error::IndexReadError;
 use crate::mirror::media_type::{HTML, is_html};
-use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
 
 /// Maximum number of a URL's keys that are searched for its media type.
 const MAX_KEYS: usize = 32;
 
-impl MirrorFetch<'_> {
+impl KeptGuard<'_> {
     /// Fails if the response, with these headers to be stored, is a web page that would hide or replace kept content. A client with a
     /// login gets the page, because a gateway revokes a login in that way.
     pub(super) async fn refuse_web_page(
@@ -39,21 +38,20 @@ impl MirrorFetch<'_> {
 
     /// Some servers label all files as HTML, so the stored responses show whether this one does. A hub never does.
     async fn is_kept_with_other_type(&self) -> bool {
-        if let Some(access) = self.hub_access()
-            && access.reader.is_kept_commit(access.request).await
+        if let Some(hub_request) = self.hub_request
+            && self.reader.is_kept_commit(hub_request).await
         {
             return true;
         }
         // A branch or a later page of a list may lead to a kept commit without naming it.
-        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
-        if self.preset.family() == Family::Hub
+        if self.request.family() == Some(Family::Hub)
             && let Some(records) =
-                RecordReader::load(reader, &self.mirror_request.located.place).await
+                RecordReader::load(*self.reader, &self.mirror_request.located.place).await
             && records.all().iter().any(|record| record.is_kept)
         {
             return true;
         }
-        let store = self.mirrors.store.uncounted();
+        let store = self.reader.entries.store.uncounted();
         let stem = self.mirror_request.key();
         if !store.is_kept_anywhere(stem) {
             return false;

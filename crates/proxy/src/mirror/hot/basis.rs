@@ -6,7 +6,7 @@ use crate::cache::hot::FreshResponseHandle;
 use crate::cache::response::ProxyResponse;
 use crate::changes::ChangeSnapshot;
 use crate::mirror::pulls::Pull;
-use crate::mirror::served::ServedIndex;
+use crate::mirror::served_index::ServedIndex;
 use crate::store::responses::now;
 
 /// How long a response is reused if its dependencies cannot be tracked individually. One second is also the resolution of `Age`.
@@ -17,18 +17,22 @@ const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 pub(in crate::mirror) struct ResponseDependencies {
     /// The stored response that supplies the headers. `None` for a *derived* answer, which the node has generated and which may depend on
     /// any stored response.
-    pub(super) head: Option<FreshResponseHandle>,
+    pub(crate) head: Option<FreshResponseHandle>,
     /// The stored response that supplies the body, if it is a different cache entry than `head`.
-    pub(super) body: Option<FreshResponseHandle>,
-    pub(super) watches: Vec<ChangeSnapshot>,
+    pub(crate) body: Option<FreshResponseHandle>,
+    pub(crate) watches: Vec<ChangeSnapshot>,
     /// If the response is a package index, the record of when that index was last served. Each reuse of the response must update this
     /// record.
     pub(super) served_index: Option<Weak<ServedIndex>>,
     /// The maximum time for which the response may be reused. If `None`, the only time limit is the freshness of the stored responses
     /// `head` and `body`.
     pub(super) lifetime: Option<Duration>,
-    pub(super) pull: Option<Pull>,
+    pub(crate) pull: Option<Pull>,
 }
+
+/// Marks a response whose bytes differ from its stored body only in their links or coding.
+#[derive(Clone)]
+pub(in crate::mirror) struct RewrittenFromStore;
 
 /// Response extension with the name entry (a bodiless response that points to a shared body) through which the body was found.
 #[derive(Debug, Clone)]

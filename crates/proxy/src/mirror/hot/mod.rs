@@ -14,11 +14,10 @@
 //! *Derived* responses are generated from artifact records and any number of cache entries. They are used for offline mirrors, models
 //! imported from a folder, and pages to which kept versions were added. They are reused for a second, unless a purge or any change to this
 //! node's cache comes first.
-mod basis;
+pub(super) mod basis;
 mod selector;
 
 use std::cell::RefCell;
-use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
@@ -30,12 +29,13 @@ use http::{Method, StatusCode};
 use straightway_cache::Known;
 use straightway_caching::{CACHE_STATUS, Timestamp};
 
-pub(super) use self::basis::ResponseDependencies;
+use self::basis::{ResponseDependencies, RewrittenFromStore};
 use self::selector::{OwnedSelector, RequestSelector};
+use super::entry_cache::MirrorEntries;
 use super::pulls::Pull;
 use super::recent::StoredRevision;
-use super::served::ServedIndex;
-use super::service::MirrorService;
+use super::served_index::ServedIndex;
+use super::versions::PackageIndexes;
 use crate::cache::hot::table::HotTable;
 use crate::cache::hot::{self, FreshResponseHandle, HotBody, HotHit, MAX_TEXT_BYTES};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -55,10 +55,6 @@ thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotMirrorEntry>>> = const { RefCell::new(None) };
 }
 
-/// Marks a response whose bytes differ from its stored body only in their links or coding.
-#[derive(Clone)]
-pub(super) struct RewrittenFromStore;
-
 /// Accompanies a mirror response from a thread's table of recent responses ([`HotHit`]). Used to update the download statistics, and to
 /// fetch the rest of the body from the origin if necessary.
 #[derive(Debug)]
@@ -68,7 +64,7 @@ pub struct MirrorHit {
     /// How to fetch the body from the origin again, as `(kind of request, whether it carries the client's credentials)`. Set only if the
     /// body is read from a fresh cached response.
     pub(super) refetch_step: Option<(MirrorStep, bool)>,
-    pull: Option<Pull>,
+    pub(super) pull: Option<Pull>,
 }
 
 /// A snapshot of the node's change counters, taken before a request is handled. The response may be remembered for repeated requests, and
@@ -115,8 +111,15 @@ enum HotEntryBody {
     Rewritten(Known, Bytes),
 }
 
-impl MirrorService {
-    /// Looks up a bodiless request in this thread's table of recent responses. On `None`, the caller must use [`Self::serve_client`].
+/// Fills and checks the tables of all threads.
+#[derive(Debug)]
+pub(crate) struct HotResponses {
+    pub(super) entries: Arc<MirrorEntries>,
+    pub(super) indexes: Arc<PackageIndexes>,
+}
+
+impl HotResponses {
+    /// Looks up a bodiless request in this thread's table of recent responses. On `None`, the caller must serve it in full.
     pub(crate) fn find_hot(
         &self,
         routes: &ArcSwap<Routes>,
@@ -131,28 +134,33 @@ impl MirrorService {
             let entry = table.find(selector.table_hash(hash), is_match)?;
             // Reuse the response only while this member is up to date with the cluster. Otherwise it could have missed an acknowledged
             // purge of the response.
-            let is_valid = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
-                && entry.routes_version == routes.load().table_id
-                && entry.soft_purge_count == self.store.soft_purges.update_count()
-                && entry.watches.iter().all(ChangeSnapshot::is_unchanged)
-                && entry.served_index.as_ref().is_none_or(|index| index.strong_count() > 0)
-                && entry.update_age(now(), self);
+            let is_valid =
+                self.entries.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+                    && entry.routes_version == routes.load().table_id
+                    && entry.soft_purge_count == self.entries.store.soft_purges.update_count()
+                    && entry.watches.iter().all(ChangeSnapshot::is_unchanged)
+                    && entry.served_index.as_ref().is_none_or(|index| index.strong_count() > 0)
+                    && entry.update_age(now(), self);
             if !is_valid {
                 return None;
             }
             let name_handle = match &entry.source {
                 HotEntrySource::Fresh { head, is_name } => is_name.then_some(&head.object_handle),
-                HotEntrySource::Derived(revision) if self.stored_revision()? == *revision => None,
+                HotEntrySource::Derived(revision)
+                    if self.entries.stored_revision()? == *revision =>
+                {
+                    None
+                }
                 HotEntrySource::Derived(_) => return None,
             };
             let body = match &entry.body {
                 HotEntryBody::Stored(object_handle, range) => HotBody::Stored(
-                    self.store.reopen_by_handle(object_handle, name_handle)?,
+                    self.entries.store.reopen_by_handle(object_handle, name_handle)?,
                     range.clone(),
                 ),
                 HotEntryBody::Generated(bytes) => HotBody::Generated(bytes.clone()),
                 HotEntryBody::Rewritten(object_handle, bytes) => {
-                    self.store.reopen_by_handle(object_handle, name_handle)?;
+                    self.entries.store.reopen_by_handle(object_handle, name_handle)?;
                     HotBody::Generated(bytes.clone())
                 }
             };
@@ -163,24 +171,17 @@ impl MirrorService {
         })
     }
 
-    /// Updates the download statistics for a hit from [`Self::find_hot`], if the hit counts as a pull of an artifact.
-    pub(crate) fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
-        if let Some(pull) = &hit.pull {
-            self.pulls.count(pull, address);
-        }
-    }
-
     /// Reads the change counters that invalidate remembered responses. Returns `None` if this member's artifact records are not up to date.
     pub(super) fn node_change_counts(&self) -> Option<NodeChangeCounts> {
-        let records_watch = match self.cache.record_source() {
+        let records_watch = match self.entries.cache.record_source() {
             Some(source) => Some(source.watch_changes()?),
             None => None,
         };
-        let soft_purge_count = self.store.soft_purges.update_count();
+        let soft_purge_count = self.entries.store.soft_purges.update_count();
         Some(NodeChangeCounts {
             soft_purge_count,
             records_watch,
-            cache_revision: self.settled_revision(),
+            cache_revision: self.entries.settled_revision(),
         })
     }
 
@@ -250,7 +251,7 @@ impl MirrorService {
             hit: Arc::new(MirrorHit { result: response.result, refetch_step, pull: basis.pull }),
         };
         ANSWERS.with_borrow_mut(|table| {
-            let table = table.get_or_insert_with(|| hot::thread_table(&self.cache));
+            let table = table.get_or_insert_with(|| hot::thread_table(&self.entries.cache));
             let is_match = |response: &HotMirrorEntry| selector.matches(&response.selector);
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
             table.replace(selector.table_hash(selector.url_hash()), is_match, bytes, make_entry);
@@ -261,7 +262,7 @@ impl MirrorService {
 impl HotMirrorEntry {
     /// Returns whether this entry is still valid at `now`. An entry that comes from a fresh cached response is also refreshed once per
     /// second. The refresh updates `Age` and `Cache-Status`, and marks the cached response as used to delay its eviction.
-    fn update_age(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
+    fn update_age(&mut self, now: Timestamp, responses: &HotResponses) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
@@ -270,7 +271,7 @@ impl HotMirrorEntry {
         else {
             return self.valid_ms.start <= now.unix_ms() && now.unix_ms() < self.expires_ms;
         };
-        let store = &mirrors.store;
+        let store = &responses.entries.store;
         let Some((valid_ms, cache_status)) = hot::cache_status_at(head, now) else { return false };
         // Reopen the entry with the headers to mark it as used. Otherwise the cache would evict that entry while its body is still in
         // demand.
@@ -279,7 +280,7 @@ impl HotMirrorEntry {
             return false;
         }
         if let Some(index) = self.served_index.as_ref().and_then(Weak::upgrade) {
-            mirrors.index_versions.record_served_again(&index);
+            responses.indexes.index_versions.record_served_again(&index);
         }
         if let Some(age) = head.headers_at(now).remove(AGE) {
             self.headers.insert(AGE, age);

@@ -8,11 +8,11 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{FreshnessClass, HubRequest, Sha256, StorageForm};
 
-use super::{MAX_PREFETCH_BYTES, PrefetchJob, path_of, store_name};
+use super::{PrefetchJob, store_name};
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::permit::HubAccess;
-use crate::mirror::reader::{NodePath, ReadFailure, read_body};
+use crate::mirror::reader::{MAX_PREFETCH_BYTES, NodePath, ReadFailure, path_of, read_body};
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
@@ -35,7 +35,7 @@ impl PrefetchJob {
             );
             let replace =
                 HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("no-cache"))]);
-            store_name(public.reader, path, name, replace).await;
+            store_name(*public.reader, path, name, replace).await;
         }
         true
     }
@@ -43,7 +43,7 @@ impl PrefetchJob {
     /// Returns whether the resource can be fetched without credentials. If so, also caches it for anonymous clients. If the service refuses
     /// the anonymous request, the whole repository counts as private for `ttl`, and is not probed again in that time.
     pub(super) async fn is_public(&self) -> bool {
-        let prefetches = &self.mirrors.prefetches;
+        let prefetches = &self.prefetcher.attempts;
         let form = self.mirror_request.form();
         let private_repo_key = ("closed", self.repository_key());
         let path = path_of(&self.request, &self.mirror_request);
@@ -129,7 +129,7 @@ impl PrefetchJob {
         if !is_index && !was_stored {
             let request =
                 anonymous_reader.request(path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-            self.mirrors.cache.invalidate(request.key()).await;
+            self.prefetcher.entries.cache.invalidate(request.key()).await;
         }
         is_equivalent && is_index
     }

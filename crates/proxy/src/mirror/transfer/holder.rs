@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
+use futures_util::future::{self, BoxFuture};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::ACCEPT;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
@@ -25,8 +25,8 @@ use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::keys;
-use crate::mirror::service::MirrorService;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::reason::Reason;
@@ -45,7 +45,7 @@ const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 /// Stores and reads the responses of one import or export, on the members that hold them.
 #[derive(Debug)]
 pub struct HolderClient {
-    pub(super) mirrors: Arc<MirrorService>,
+    pub(crate) entries: Arc<MirrorEntries>,
     origins: Arc<OriginService>,
     /// Chooses the members that store imported files. If `None`, each file goes to the member that owns its cache key.
     pub placement: Option<Box<dyn ImportPlacement>>,
@@ -55,10 +55,10 @@ pub struct HolderClient {
 }
 
 impl HolderClient {
-    pub(crate) fn new(mirrors: &Arc<MirrorService>) -> Self {
+    pub(crate) fn new(entries: &Arc<MirrorEntries>) -> Self {
         Self {
-            mirrors: mirrors.clone(),
-            origins: mirrors.origins.clone(),
+            entries: entries.clone(),
+            origins: entries.origins.clone(),
             placement: None,
             client: std::sync::OnceLock::new(),
         }
@@ -94,7 +94,7 @@ impl HolderClient {
 
     /// Marks the mutable responses (such as branches and tags) and 404s under the key prefix `root` as stale on all members.
     pub fn mark_mutable_stale<'a>(&'a self, root: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(self.mirrors.cache.mark_mutable_stale(root))
+        Box::pin(self.entries.cache.mark_mutable_stale(root))
     }
 
     /// Runs `call` on the member that owns the request's cache key. A read may also try other members. For a read or check, returns `None`
@@ -108,7 +108,7 @@ impl HolderClient {
             // Try the local cache first, because this member may have owned the key when the file was fetched.
             if matches!(call, HolderCall::ReadAny { file: Some(_), .. })
                 && let Some(result) =
-                    run(&self.mirrors, request, &call, stream::empty().boxed()).await?
+                    run(&self.entries, request, &call, stream::empty().boxed()).await?
             {
                 return Ok(Some(result));
             }
@@ -139,7 +139,7 @@ impl HolderClient {
         request: &'a ProxyRequest,
         file: &'a ExpectedFile,
     ) -> BoxFuture<'a, Option<FoundBody>> {
-        Box::pin(read_verified(&self.mirrors, request, file))
+        Box::pin(read_verified(&self.entries, request, file))
     }
 
     /// Whether any member passes `check`. Asks `holder` first, and then all members, because the assignment may have changed since the
@@ -204,7 +204,7 @@ impl HolderClient {
         Box::pin(async move {
             let Holder::Member(member) = holder else {
                 return run(
-                    &self.mirrors,
+                    &self.entries,
                     request,
                     call,
                     body.unwrap_or_else(|| stream::empty().boxed()),
@@ -295,16 +295,16 @@ impl HolderClient {
 
 /// Handles another member's import or export request, whose operation is in the [`BUNDLE_CALL_HEADER`] header.
 pub(crate) async fn handle_member_call(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     request: &ProxyRequest,
     body: RequestBody,
 ) -> ProxyResponse {
     let body = body.into_data_stream().map_err(|_| BundleError::Truncated.into()).boxed();
     let mut head = Response::new(());
-    let outcome = match parse_member_call(mirrors, request) {
+    let outcome = match parse_member_call(entries, request) {
         Some((step_request, call)) => {
             head.headers_mut().insert(BUNDLE_CALL_HEADER, HeaderValue::from_static("1"));
-            run(mirrors, &step_request, &call, body)
+            run(entries, &step_request, &call, body)
                 .await
                 .map_err(|error| (error.status(), error.to_string()))
         }
@@ -329,7 +329,7 @@ pub(crate) async fn handle_member_call(
 }
 
 fn parse_member_call(
-    mirrors: &Arc<MirrorService>,
+    entries: &Arc<MirrorEntries>,
     member_request: &ProxyRequest,
 ) -> Option<(ProxyRequest, HolderCall)> {
     let headers = &member_request.headers;
@@ -349,7 +349,7 @@ fn parse_member_call(
         index_entry: Arc::default(),
     };
     let request = keys::build_request(
-        mirrors,
+        entries,
         member_request,
         path,
         mirror_request,

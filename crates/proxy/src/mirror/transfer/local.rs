@@ -15,7 +15,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::checksums::VerifiedChecksums;
 use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
-use crate::mirror::service::MirrorService;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::{coding, fields};
 use crate::reason::too_large::recommended_cache_size;
 use crate::request::ProxyRequest;
@@ -32,18 +32,18 @@ const MAX_SCANNED_KEYS: usize = 65_536;
 
 /// Runs an import or export operation on this node's cache.
 pub(super) async fn run(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     call: &HolderCall,
     body: TransferStream<'_>,
 ) -> Result<Option<FoundBody>, TransferError> {
-    let counting_store = &mirrors.store;
+    let counting_store = &entries.store;
     let empty_body = || (0, stream::empty().boxed());
     let store = counting_store.uncounted();
     let found_entry = match call {
         HolderCall::Store { fields: headers, len, digests } => {
             let digests: Vec<_> = digests.iter().filter_map(|digest| digest.parse().ok()).collect();
-            return Box::pin(store_locally(mirrors, request, (headers, &digests), (*len, body)))
+            return Box::pin(store_locally(entries, request, (headers, &digests), (*len, body)))
                 .await
                 .map(|()| None);
         }
@@ -78,7 +78,7 @@ pub(super) async fn run(
             };
         }
         HolderCall::Room { bytes, longest: max_file_len } => {
-            return check_capacity(mirrors, request, *bytes, *max_file_len).map(|()| None);
+            return check_capacity(entries, request, *bytes, *max_file_len).map(|()| None);
         }
         HolderCall::Check { file, is_use: marks_used } => {
             let store = if *marks_used { counting_store } else { &store };
@@ -88,14 +88,14 @@ pub(super) async fn run(
             else {
                 return Ok(None);
             };
-            return Ok(is_complete(mirrors, request, &entry).await.then(empty_body));
+            return Ok(is_complete(entries, request, &entry).await.then(empty_body));
         }
         HolderCall::Read => {
             let entry = store.reopen(request.key()).await.ok_or_log("a file cannot be opened");
             entry.flatten().filter(|entry| matches_expected_file(entry, None))
         }
         HolderCall::ReadAny { file, skip } => {
-            find_any_variant(mirrors, request, file.as_ref(), *skip).await
+            find_any_variant(entries, request, file.as_ref(), *skip).await
         }
     };
     let Some(entry) = found_entry else { return Ok(None) };
@@ -108,19 +108,19 @@ pub(super) async fn run(
         let len = text().try_fold(0, |len, chunk| future::ok(len + chunk.len() as u64)).await;
         return Ok(len.ok_or_log("a page cannot be read").map(|len| (len, until_error(text()))));
     }
-    Ok(match prepare_striped_read(mirrors, request, &entry) {
-        Some((request, body)) => read_striped(mirrors, &request, &body).await,
+    Ok(match prepare_striped_read(entries, request, &entry) {
+        Some((request, body)) => read_striped(entries, &request, &body).await,
         None => Some((entry.len(), store.stream_body(entry).map(Ok).boxed())),
     })
 }
 
 /// Opens `file` if this node can vouch for its digest. The stream then reaches its full length only with the right bytes.
 pub(super) async fn read_verified(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     file: &ExpectedFile,
 ) -> Option<FoundBody> {
-    let store = mirrors.store.uncounted();
+    let store = entries.store.uncounted();
     let url = &request.mirror_request.as_ref()?.located.target.key;
     let seen_key = file.seen_at.as_deref().filter(|key| key.starts_with(&format!("{url}#")));
     let key = seen_key.unwrap_or(request.key());
@@ -129,21 +129,21 @@ pub(super) async fn read_verified(
     if !hasher.is_mandatory() || !matches_expected_file(&entry, Some(file)) {
         return None;
     }
-    if let Some((request, body)) = prepare_striped_read(mirrors, request, &entry) {
+    if let Some((request, body)) = prepare_striped_read(entries, request, &entry) {
         // This reader compares each slice with a verified checksum, or else hashes the body.
-        return read_striped(mirrors, &request, &body).await;
+        return read_striped(entries, &request, &body).await;
     }
     let is_verified = store.is_verified(&entry).await;
     is_verified.then(|| (entry.len(), store.stream_slices(entry, true).map(Ok).boxed()))
 }
 
 async fn read_striped(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &Arc<ProxyRequest>,
     body: &SlicedBody,
 ) -> Option<FoundBody> {
     let reading =
-        mirrors.cache.read_stripes(request, (&body.head, body.stripe_layout()), 0..body.len);
+        entries.cache.read_stripes(request, (&body.head, body.stripe_layout()), 0..body.len);
     Some((body.len, until_error(reading.await?)))
 }
 
@@ -155,28 +155,28 @@ fn until_error(bytes: Delivery) -> TransferStream<'static> {
 
 /// Whether the whole body is stored: on this member or, for a striped body, across the cluster.
 async fn is_complete(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     entry: &StoredResponse,
 ) -> bool {
-    match prepare_striped_read(mirrors, request, entry) {
-        Some((request, body)) => mirrors
+    match prepare_striped_read(entries, request, entry) {
+        Some((request, body)) => entries
             .cache
             .query_held_slices(&request, &body.head, body.stripe_layout())
             .await
             .is_whole(),
-        None => mirrors.store.uncounted().is_fully_stored(entry).await,
+        None => entries.store.uncounted().is_fully_stored(entry).await,
     }
 }
 
 /// If the body of `entry` is striped (spread across members), returns a request for reading its slices from the members, and the body's
 /// layout.
 fn prepare_striped_read(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     entry: &StoredResponse,
 ) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
-    let body = mirrors.cache.striped_body(entry)?;
+    let body = entries.cache.striped_body(entry)?;
     let mut subrequest = request.subrequest(Method::GET, request.headers.clone());
     subrequest.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
     if ResponseKey::parse(&body.head_key).form == KeyForm::Body {
@@ -199,16 +199,16 @@ fn matches_expected_file(entry: &StoredResponse, file: Option<&ExpectedFile>) ->
 }
 
 async fn find_any_variant(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     file: Option<&ExpectedFile>,
     mut skip: usize,
 ) -> Option<StoredResponse> {
-    let store = mirrors.store.uncounted();
+    let store = entries.store.uncounted();
     let url = &request.mirror_request.as_ref()?.located.target.key;
     let open_if_complete = async |key: &str| {
         let entry = store.reopen(key).await.ok_or_log("a file cannot be opened")??;
-        (matches_expected_file(&entry, file) && is_complete(mirrors, request, &entry).await)
+        (matches_expected_file(&entry, file) && is_complete(entries, request, &entry).await)
             .then_some(entry)
     };
     let last_seen_key = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
@@ -240,14 +240,14 @@ async fn find_any_variant(
 }
 
 async fn store_locally(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     (header_lines, digests): (&[(String, String)], &[Digest]),
     (len, mut body): (u64, TransferStream<'_>),
 ) -> Result<(), TransferError> {
     let path = request.original.path_and_query.path();
     let cache_error = |error: CacheError| TransferError::Cache(path.to_owned(), error);
-    let store = mirrors.store.for_import();
+    let store = entries.store.for_import();
     let head = head_of(request, header_lines, len)?;
     let mut upload =
         ResponseUpload::begin(&store, request, head, len).await.map_err(cache_error)?;
@@ -288,12 +288,12 @@ fn head_of(
 }
 
 fn check_capacity(
-    mirrors: &MirrorService,
+    entries: &MirrorEntries,
     request: &ProxyRequest,
     bytes: u64,
     max_file_len: u64,
 ) -> Result<(), TransferError> {
-    let bodies = &mirrors.bodies;
+    let bodies = &entries.bodies;
     let kept_bytes = bodies.store.kept_bytes();
     let max_object_bytes = bodies.max_object_bytes(request, Some(max_file_len));
     let available_bytes = bodies.store.unkept_capacity();

@@ -8,8 +8,8 @@ use straightway_mirrors::record::{RecordKind, RecordedFile};
 use straightway_mirrors::{Digest, StorageForm};
 
 use super::error::TransferError;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::keys;
-use crate::mirror::service::MirrorService;
 use crate::mirror::visit::any_host::unrewritten_request;
 use crate::request::mirrored::{
     COMPUTED_DIGEST_HEADER, DIGEST_HEADER, IMPORTED_HEADER, LENGTH_HEADER, MirrorRequest,
@@ -32,7 +32,7 @@ pub struct BundleOperator {
 /// The mirror that an import writes to, or an export reads from.
 #[derive(Debug)]
 pub struct TransferMirror {
-    mirrors: Arc<MirrorService>,
+    entries: Arc<MirrorEntries>,
     routes: Arc<Routes>,
     /// An anonymous request that serves as the template for each file's cache request.
     template_request: ProxyRequest,
@@ -62,7 +62,7 @@ impl TransferMirror {
     /// Uses `operator.route` if it is set. Otherwise considers the mirrors of `kind` that serve `operator.host`, and picks the mirror at
     /// `path`, or else the first.
     pub(crate) fn find(
-        (mirrors, routes): (&Arc<MirrorService>, &Arc<Routes>),
+        (entries, routes): (&Arc<MirrorEntries>, &Arc<Routes>),
         operator: &BundleOperator,
         kind: RecordKind,
         path: Option<&str>,
@@ -96,7 +96,7 @@ impl TransferMirror {
         let headers = HeaderMap::new();
         let template_request =
             ProxyRequest::new(route.clone(), host, Method::GET, uri, headers, client_info);
-        Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), template_request })
+        Ok(Self { entries: entries.clone(), routes: routes.clone(), template_request })
     }
 
     /// The mirror's route.
@@ -183,7 +183,7 @@ impl TransferMirror {
             let step = unrewritten_request(request, request.mirror_request.as_deref()?)?;
             let path = request.original.path_and_query.clone();
             Some(keys::build_request(
-                &self.mirrors,
+                &self.entries,
                 request,
                 path,
                 step,
@@ -211,7 +211,7 @@ impl TransferMirror {
             HeaderMap::new(),
             client_info,
         );
-        Some(Self { mirrors: self.mirrors.clone(), routes: self.routes.clone(), template_request })
+        Some(Self { entries: self.entries.clone(), routes: self.routes.clone(), template_request })
     }
 
     fn try_request(&self, path: &str, form: &EntrySelector, accept: &str) -> Option<ProxyRequest> {
@@ -249,7 +249,7 @@ impl TransferMirror {
             index_entry: Arc::default(),
         };
         Some(keys::build_request(
-            &self.mirrors,
+            &self.entries,
             &self.template_request,
             node_path,
             mirror_request,

@@ -39,7 +39,7 @@ impl HolderClient {
         if !self.is_striped(request, len) {
             return [(head_holder, FileShare { bytes: len, object_len: len })].into();
         }
-        let bodies = &self.mirrors.bodies;
+        let bodies = &self.entries.bodies;
         let is_allowed = bodies.configured_limit(&request.route).is_none_or(|limit| len <= limit);
         let empty_share = FileShare { bytes: 0, object_len: if is_allowed { 0 } else { len } };
         let mut shares = BTreeMap::from([(head_holder, empty_share)]);
@@ -77,7 +77,7 @@ impl HolderClient {
     }
 
     pub(super) fn is_striped(&self, request: &ProxyRequest, len: u64) -> bool {
-        let bodies = &self.mirrors.bodies;
+        let bodies = &self.entries.bodies;
         let is_spread =
             || self.placement_holders(request, 0..len).is_some_and(|holders| holders.is_empty());
         bodies.members().is_some()
@@ -94,7 +94,7 @@ impl HolderClient {
         (len, mut body): (u64, TransferStream<'_>),
     ) -> Result<(), TransferError> {
         let layout =
-            self.mirrors.store.new_slice_layout(true).map_err(|_| TransferError::Interrupted)?;
+            self.entries.store.new_slice_layout(true).map_err(|_| TransferError::Interrupted)?;
         let call = |index, checksum| HolderCall::StoreStriped {
             fields: headers.clone(),
             len,

@@ -13,23 +13,25 @@ use http_body_util::BodyExt as _;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Guess, IndexRelations, InstallItem, InstallPlan, Preset};
 
-use super::{index_of, internal_request, page_of};
+use super::{PackageIndexes, index_of, page_of};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::audits::decode_audit;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::fields::is_outage;
-use crate::mirror::installs::Install;
+use crate::mirror::installs::{Install, Installs};
 use crate::mirror::local::answer_without_origin;
-use crate::mirror::reader::{MirrorReader, ReadFailure, read_body};
+use crate::mirror::lookup::{ResourceLookup, locate};
+use crate::mirror::reader::{MirrorReader, ReadFailure, internal_request, read_body};
 use crate::mirror::served::route_and_credentials;
-use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{MirrorResult, StepSource};
-use crate::mirror::visit::{MirrorHandler, locate};
+use crate::mirror::visit::rules::VersionRules;
 use crate::origin::accounts::{BACKGROUND_HEADER, mark_as_background};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::route::{FileListing, LocatedResource, MirrorRouting};
+use crate::shared::background::BackgroundTasks;
 use crate::upstream::RequestBody;
 
 /// Maximum length of an audit that is read, before and after decompression. A package takes about 30 bytes.
@@ -39,16 +41,25 @@ const MAX_TARBALL_BYTES: usize = 16 << 20;
 /// A document counts with this share of its text, because it arrives compressed.
 const DOCUMENT_COMPRESSION_RATIO: u64 = 8;
 
+/// Follows the installs of all clients.
+#[derive(Debug)]
+pub(crate) struct InstallPrefetcher {
+    pub(in crate::mirror) indexes: Arc<PackageIndexes>,
+    pub(in crate::mirror) rules: Arc<VersionRules>,
+    pub(in crate::mirror) installs: Installs,
+    pub(in crate::mirror) tasks: BackgroundTasks,
+}
+
 /// One install, as seen from one of its client's requests.
 #[derive(Clone)]
 struct FetchAhead {
-    mirrors: Arc<MirrorService>,
+    prefetcher: Arc<InstallPrefetcher>,
     install: Arc<Install>,
     client_request: Arc<ProxyRequest>,
 }
 
 /// Whether `request` may be part of an install that the node fetches ahead of.
-pub(super) fn is_observed(request: &ProxyRequest) -> bool {
+pub(crate) fn is_observed(request: &ProxyRequest) -> bool {
     let settings = &request.route.settings;
     settings.mirror.as_ref().is_some_and(|mirror| mirror.fetch_ahead)
         && settings.cache
@@ -63,9 +74,9 @@ pub(super) fn is_observed(request: &ProxyRequest) -> bool {
             .is_none_or(|value| !value.as_bytes().starts_with(b"only-if-cached"))
 }
 
-impl MirrorService {
+impl InstallPrefetcher {
     /// Serves a client's request, and starts the guesses that follow from it.
-    pub(super) async fn serve_and_fetch_ahead(
+    pub(crate) async fn serve_and_fetch_ahead(
         self: &Arc<Self>,
         client_request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
@@ -78,7 +89,7 @@ impl MirrorService {
             }
             _ => None,
         };
-        let serving = self.serve_tracked(client_request, preset, located, ties);
+        let serving = self.indexes.serve_tracked(client_request, preset, located, ties);
         let Some(item) = item else { return serving.await };
         let ahead = FetchAhead::new(self, client_request);
         ahead.install.plan.lock().note_request(&item);
@@ -133,20 +144,24 @@ impl MirrorService {
 }
 
 impl FetchAhead {
-    fn new(mirrors: &Arc<MirrorService>, client_request: &Arc<ProxyRequest>) -> Self {
+    fn new(prefetcher: &Arc<InstallPrefetcher>, client_request: &Arc<ProxyRequest>) -> Self {
         Self {
-            mirrors: mirrors.clone(),
-            install: mirrors.installs.of_client(client_request),
+            prefetcher: prefetcher.clone(),
+            install: prefetcher.installs.of_client(client_request),
             client_request: client_request.clone(),
         }
     }
 
+    fn entries(&self) -> &Arc<MirrorEntries> {
+        &self.prefetcher.indexes.entries
+    }
+
     /// Starts as many guesses as the limits allow. The rest wait until a guess ends or the client asks again.
     fn start_guesses(&self) {
-        while let Some(permit) = self.mirrors.installs.admit() {
+        while let Some(permit) = self.prefetcher.installs.admit() {
             let Some(guess) = self.install.plan.lock().next_guess() else { return };
             let ahead = self.clone();
-            self.mirrors.prefetches.tasks.spawn(async move {
+            self.prefetcher.tasks.spawn(async move {
                 if let Err(error) = ahead.fetch(&guess).await {
                     tracing::debug!(%error, "fetching ahead pauses");
                     ahead.install.plan.lock().give_up();
@@ -196,10 +211,10 @@ impl FetchAhead {
     ) -> Result<(), ReadFailure> {
         let page = page_of(request, &located);
         // Read the service's own page. The one for clients may list imported versions, whose dependencies the service must not learn.
-        let (visit, _) =
-            MirrorHandler::new(&self.mirrors, request, preset, located, StepSource::Cache);
+        let (lookup, _) =
+            ResourceLookup::new(self.entries(), request, preset, located, StepSource::Cache);
         let response = StepSource::Cache
-            .read_entry(self.mirrors.cache.clone(), visit.request(MirrorStep::Whole, None))
+            .read_entry(self.entries().cache.clone(), lookup.request(MirrorStep::Whole, None))
             .await?;
         if !self.is_found(guess, &response)? {
             return Ok(());
@@ -207,13 +222,18 @@ impl FetchAhead {
         let is_download = is_download(&response);
         let mut text_bytes = 0;
         if guess.has_dependencies() {
-            let table = self.mirrors.index_table(index_of(request, &page), response).await?;
+            let table = self
+                .prefetcher
+                .indexes
+                .tables
+                .index_table(index_of(request, &page), response)
+                .await?;
             if let Some(chosen) = guess.choose(&table) {
                 self.install.plan.lock().follow(guess, &chosen);
             }
             text_bytes = table.document_bytes();
         } else if is_download {
-            self.mirrors.drop_replaced_table(index_of(request, &page), &response);
+            self.prefetcher.indexes.tables.drop_replaced_table(index_of(request, &page), &response);
             read_body(response, usize::MAX, |chunk| text_bytes += chunk.len() as u64).await?;
         }
         if is_download {
@@ -233,7 +253,7 @@ impl FetchAhead {
             self.install.plan.lock().note_free(guess);
             return Ok(());
         }
-        if !self.mirrors.is_old_enough(request, &located.place).await {
+        if !self.prefetcher.rules.is_old_enough(request, &located.place).await {
             return Ok(());
         }
         // The digest is then taken from that document, although the client has not read it yet.
@@ -246,13 +266,14 @@ impl FetchAhead {
             });
         }
         let ties = preset.ties(&located.place.path).unwrap_or_default();
-        let response = self.mirrors.serve_tracked(request, preset, located, ties).await?;
+        let response =
+            self.prefetcher.indexes.serve_tracked(request, preset, located, ties).await?;
         if !self.is_found(guess, &response)? || !is_download(&response) {
             return Ok(());
         }
         match parse_header(response.head.headers(), &CONTENT_LENGTH) {
             Some(MAX_TARBALL_BYTES..) => {
-                self.count(guess, self.mirrors.store.slice_len());
+                self.count(guess, self.entries().store.slice_len());
                 Ok(())
             }
             Some(len) => {
@@ -271,17 +292,11 @@ impl FetchAhead {
 
     /// Whether a public tarball is stored here or at its owner. Reads no body.
     async fn is_stored(&self, request: &ProxyRequest, located: &LocatedResource) -> bool {
-        let Self { mirrors, .. } = self;
-        if mirrors.members().is_none() {
-            return mirrors.store.may_contain(&located.target.key);
+        let entries = self.entries();
+        if entries.members().is_none() {
+            return entries.store.may_contain(&located.target.key);
         }
-        let reader = MirrorReader {
-            mirrors,
-            client_request: request,
-            host: None,
-            credentials: None,
-            source: &StepSource::Cache,
-        };
+        let reader = MirrorReader::at_origin(entries, request, None, &StepSource::Cache);
         let Some(path) = reader.locate(&located.place.path) else { return false };
         reader
             .get_stored_for(reader.request(
@@ -312,9 +327,9 @@ impl FetchAhead {
         // The lock keeps the client's request from coming between the check and the note.
         let plan = self.install.plan.lock();
         if plan.is_requested(&guess.item) {
-            self.mirrors.installs.note_needed(bytes);
+            self.prefetcher.installs.note_needed(bytes);
         } else {
-            self.mirrors.installs.note_unclaimed(&self.client_request, &guess.item, bytes);
+            self.prefetcher.installs.note_unclaimed(&self.client_request, &guess.item, bytes);
         }
     }
 }

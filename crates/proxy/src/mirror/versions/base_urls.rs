@@ -15,15 +15,16 @@ use straightway_mirrors::{IndexRelations, Preset, RepodataFormat, RepodataRewrit
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::PackageIndexes;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::coding;
-use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::hot::basis::ResponseDependencies;
 use crate::mirror::keys::{self, select_headers};
-use crate::mirror::service::MirrorService;
-use crate::mirror::steps::{MirrorResult, StepSource};
+use crate::mirror::server::Stage;
+use crate::mirror::steps::MirrorResult;
 use crate::request::mirrored::set_header;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{FileListing, LifetimeRule, LocatedResource};
@@ -33,9 +34,9 @@ use crate::upstream::OriginError;
 static LARGE_WINDOWS: Semaphore = Semaphore::const_new(4);
 const WINDOW_TIMEOUT: Duration = Duration::from_mins(5);
 
-impl MirrorService {
+impl PackageIndexes {
     /// Answers a `GET` for a conda index. The response stays as it is unless the mirror serves one of its base URLs.
-    pub(super) async fn serve_repodata(
+    pub(crate) async fn serve_repodata(
         self: &Arc<Self>,
         client_request: &ProxyRequest,
         preset: &'static dyn Preset,
@@ -53,7 +54,7 @@ impl MirrorService {
             let mut stored = located.clone();
             stored
                 .set_listing(FileListing { rule: LifetimeRule::Stored, ..FileListing::default() });
-            let serving = self.serve_resource(&whole_request, preset, stored, StepSource::Cache);
+            let serving = self.server.serve_from(Stage::Lookup(stored), &whole_request, preset);
             // If the whole index is unavailable, the first response is still better than an error.
             let failure = "a conda index cannot be searched for base URLs";
             if let Some(mut whole) = Box::pin(serving).await.ok_or_log(failure)

@@ -5,12 +5,12 @@ use futures_util::{StreamExt as _, stream};
 use straightway_mirrors::{IndexedFile, Preset};
 use tokio::time::timeout;
 
-use super::{INDEX_TIMEOUT, internal_request, take_text};
+use super::{INDEX_TIMEOUT, PackageIndexes, take_text};
 use crate::logged::LoggedResult as _;
 use crate::mirror::keys;
-use crate::mirror::reader::ReadFailure;
+use crate::mirror::reader::{ReadFailure, internal_request};
 use crate::mirror::served::route_and_credentials;
-use crate::mirror::service::MirrorService;
+use crate::mirror::server::Stage;
 use crate::mirror::steps::StepSource;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
@@ -19,7 +19,7 @@ use crate::route::{IndexPage, LifetimeRule, MirrorRouting};
 /// Concurrency limit for refreshing the files that a new index version lists.
 const MAX_CONCURRENT_REFRESHES: usize = 4;
 
-impl MirrorService {
+impl PackageIndexes {
     /// Refreshes the cached files that a new index version lists. Their older versions would not match the index, and so would be useless
     /// during an outage.
     pub(super) async fn refresh_listed_files(
@@ -28,15 +28,15 @@ impl MirrorService {
         preset: &'static dyn Preset,
         page: IndexPage,
     ) {
-        let mirrors = self.clone();
+        let indexes = self.clone();
         let client_request = client_request.clone();
         let (done_sender, done_receiver) = tokio::sync::oneshot::channel::<()>();
-        self.bodies.background.spawn(async move {
-            let paths = mirrors
+        self.entries.bodies.background.spawn(async move {
+            let paths = indexes
                 .outdated_listed_files(&client_request, preset, &page)
                 .await
                 .ok_or_log("a new index cannot be read");
-            let fetch = |path: String| mirrors.fetch_listed_file(&client_request, preset, path);
+            let fetch = |path: String| indexes.fetch_listed_file(&client_request, preset, path);
             stream::iter(paths.unwrap_or_default())
                 .for_each_concurrent(MAX_CONCURRENT_REFRESHES, fetch)
                 .await;
@@ -96,7 +96,8 @@ impl MirrorService {
         let target = format!("{}{path}", client_request.route.settings.path);
         if let Some(request) =
             internal_request(client_request, route_and_credentials(client_request).1, &target, "")
-            && let Ok(response) = self.serve(&request, preset, StepSource::Cache).await
+            && let Ok(response) =
+                self.server.serve_from(Stage::Rules(StepSource::Cache), &request, preset).await
             && !response.result.served.is_from_cache()
             && let Some(mut body) = response.body.into_delivery()
         {
@@ -119,7 +120,11 @@ impl MirrorService {
             let located = Arc::clone(&located);
             let mirror_request =
                 MirrorRequest { located, step, credentials, index_entry: Arc::default() };
-            self.store.may_contain(&keys::key(self, client_request, &mirror_request))
+            self.entries.store.may_contain(&keys::key(
+                &self.entries,
+                client_request,
+                &mirror_request,
+            ))
         })
     }
 }

@@ -8,19 +8,19 @@ use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, Method, StatusCode};
 use straightway_mirrors::{Resource, Rewriter, StorageForm};
 
-use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 use crate::mirror::coding::{is_gzip, recode};
 use crate::mirror::links::link_map;
-use crate::mirror::made_pages::OtherFormatEtag;
+use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::reader::{NodePath, read_body};
+use crate::mirror::response::OtherFormatEtag;
 use crate::origin::accounts::WARM_FOR_REPAIR;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
 use crate::route::LocatedResource;
 
-impl MirrorHandler<'_> {
+impl ResourceLookup<'_> {
     /// Whether the `warm` command is asking to cache the document with its original links, so that it can later be served under any host
     /// name.
     pub(super) fn warms_for_any_host(&self) -> bool {
@@ -48,14 +48,15 @@ impl MirrorHandler<'_> {
 
     /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
     /// for this client. Used by the `warm` command.
-    pub(super) async fn fetch_for_any_host(&self) -> MirrorResult {
-        let Some(path) = self.unrewritten_path() else { return self.answer().await };
+    pub(super) async fn fetch_for_any_host(&self) -> Option<ProxyResponse> {
+        let path = self.unrewritten_path()?;
         let request =
             self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
         match self.read_entry(&Arc::new(request)).await {
-            Ok(response) if response.head.status().is_success() => Ok(self.rewrite_links(response)),
-            // Fall back to the normal handling, which may generate the document from an artifact record.
-            _ => self.answer().await,
+            Ok(response) if response.head.status().is_success() => {
+                Some(self.rewrite_links(response))
+            }
+            _ => None,
         }
     }
 

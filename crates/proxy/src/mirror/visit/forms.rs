@@ -5,18 +5,12 @@ use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName};
 use straightway_mirrors::{Family, Resource};
 
-use super::MirrorHandler;
-use super::any_host::unrewritten_request;
-use super::substitutes::is_valid_for_all_clients;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
-use crate::mirror::keys;
-use crate::mirror::made_pages::OtherFormatEtag;
+use crate::mirror::lookup::{ResourceLookup, is_valid_for_all_clients};
 use crate::mirror::reader::NodePath;
-use crate::mirror::response::local_response;
-use crate::mirror::service::MirrorService;
+use crate::mirror::response::{OtherFormatEtag, local_response};
 use crate::reason::Reason;
-use crate::records::Revocation;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::LocatedResource;
@@ -26,9 +20,9 @@ use crate::route::LocatedResource;
 #[derive(Debug, Clone, Copy)]
 pub(in crate::mirror) struct OtherFormat(pub(in crate::mirror) &'static str);
 
-impl MirrorHandler<'_> {
+impl ResourceLookup<'_> {
     /// Whether the client has asked for npm's full document, and `response` is the abbreviated one. npm would take all its versions for old
-    /// enough, so it may stand in only through [`Self::recorded_page`], which adds dates.
+    /// enough, so it may stand in only through a page made from records, which adds dates.
     pub(super) fn lacks_dates(&self, response: &ProxyResponse) -> bool {
         response.head.status().is_success()
             && self.client_request.family().and_then(Family::release_rules).is_some_and(|rules| {
@@ -37,6 +31,15 @@ impl MirrorHandler<'_> {
                     self.mirror_request.resource().accept,
                 )
             })
+    }
+
+    /// Finds a cached substitute for the requested document during an outage. First tries the document's other `Accept` formats. Then tries
+    /// the copy that the `warm` command stored for use under any host name.
+    pub(super) async fn stored_elsewhere(&self) -> Option<ProxyResponse> {
+        match Box::pin(self.stored_in_other_format()).await {
+            None => Box::pin(self.stored_for_any_host()).await,
+            stored => stored,
+        }
     }
 
     /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.
@@ -64,12 +67,12 @@ impl MirrorHandler<'_> {
         else {
             return Ok(None);
         };
-        let other_visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-        let response = other_visit.resolve_and_send().await?;
+        let other_lookup = ResourceLookup { mirror_request, source: self.source.clone(), ..*self };
+        let response = other_lookup.resolve_and_send().await?;
         if response.head.status().as_u16() >= 400 || self.lacks_dates(&response) {
             return Ok(None);
         }
-        Ok(self.adapt_if_acceptable(response, &other_visit.mirror_request))
+        Ok(self.adapt_if_acceptable(response, &other_lookup.mirror_request))
     }
 
     /// Returns a 404 if the client has a fallback path for this document and that path is cached. Clients try the fallback after a 404, but
@@ -79,7 +82,7 @@ impl MirrorHandler<'_> {
         let LocatedResource { place, target, .. } = &*self.mirror_request.located;
         let is_offline = self.client_request.is_offline();
         // If a kept (eviction-protected) file is missing, report the error instead of hiding it behind a 404.
-        if self.mirrors.store.is_kept_anywhere(&target.key) {
+        if self.entries.store.is_kept_anywhere(&target.key) {
             return None;
         }
         for alternative in preset.alternatives(&place.path, is_offline) {
@@ -134,49 +137,7 @@ impl MirrorHandler<'_> {
     }
 }
 
-impl MirrorService {
-    /// Invalidates a document's other cached formats after the service has refused `request`. These formats are fallbacks for outages, so
-    /// the refused client could otherwise read the document again during the next outage.
-    pub(in crate::mirror) async fn invalidate_other_formats(&self, request: &ProxyRequest) {
-        let Some(mirror_request) = request.mirror_request.as_deref() else { return };
-        for other_request in [
-            request_for_other_format(request, mirror_request),
-            unrewritten_request(request, mirror_request),
-        ]
-        .into_iter()
-        .flatten()
-        {
-            self.cache
-                .invalidate_stale(&keys::key(self, request, &other_request), request.is_private())
-                .await;
-        }
-    }
-
-    /// Revokes all formats of a kept resource that a login has fetched before its route got or lost its credentials.
-    pub(in crate::mirror) async fn revoke_in_former_scope(
-        &self,
-        request: &ProxyRequest,
-        mirror_request: &MirrorRequest,
-    ) {
-        if !self.store.is_kept_anywhere(request.key()) {
-            return;
-        }
-        let formats = [
-            Some(mirror_request.clone()),
-            request_for_other_format(request, mirror_request),
-            unrewritten_request(request, mirror_request),
-        ];
-        let ends = formats
-            .iter()
-            .flatten()
-            .flat_map(|format| keys::key_suffixes(keys::KeyScope::Former, self, request, format))
-            .collect();
-        let prefixes = vec![format!("{}#", mirror_request.key())];
-        self.cache.revoke(Revocation { prefixes, ends, hub_root: None }).await;
-    }
-}
-
-fn request_for_other_format(
+pub(crate) fn request_for_other_format(
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Option<MirrorRequest> {

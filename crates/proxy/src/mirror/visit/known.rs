@@ -3,25 +3,20 @@
 //! Only responses that the client could have requested itself are read. A file list never grants access to a body, because a gated model
 //! shows its list to all clients. Access requires a name entry (a bodiless response that points to a shared body) for the same file, in any
 //! revision.
-use std::collections::BTreeSet;
-
-use bytes::Bytes;
-use http::header::{AGE, CACHE_CONTROL, ETAG};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use straightway_caching::CacheStatus;
+use futures_util::FutureExt as _;
+use http::header::{AGE, ETAG};
+use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::{HubQuery, HubRepository, HubRequest, StorageForm, UpstreamLocation};
 
-use super::MirrorHandler;
-use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::former;
-use crate::mirror::reader::{MirrorReader, NodePath};
+use crate::mirror::hub_reader::{Hub, HubReader};
+use crate::mirror::lookup::ResourceLookup;
+use crate::mirror::reader::NodePath;
 use crate::mirror::recorded::RecordReader;
-use crate::mirror::response::{as_client, grants_access, join_name_and_body, set_body};
-use crate::reason::Reason;
-use crate::reason::served::ProxyCacheOutcome;
-use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, SharedBodyId, has_only_xet_hash, parse_header};
+use crate::mirror::response::{as_client, to_stale_response};
+use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::store::responses::ResponseStore;
 
 /// Maximum number of revisions to search for a file. Also limits how many cached files are checked to prove that a client may read a
@@ -29,10 +24,6 @@ use crate::store::responses::ResponseStore;
 const MAX_TRIES: usize = 32;
 /// Maximum number of keys that are searched for a file that a client may read.
 const MAX_SEARCHED_KEYS: usize = 4096;
-
-/// Response extension that marks a response generated from a stored file list or artifact record.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::mirror) struct GeneratedFromList;
 
 /// The form of the cache keys of a repository's name entries that one client may read: the prefix, `REVISION/FILE` and a suffix.
 #[derive(Debug)]
@@ -43,7 +34,7 @@ pub(in crate::mirror) struct NameKeys {
 
 impl NameKeys {
     pub(in crate::mirror) fn new(
-        reader: MirrorReader<'_>,
+        reader: HubReader<'_>,
         repository: &HubRepository,
     ) -> Option<Self> {
         const ANY: &str = "revision/file";
@@ -73,18 +64,40 @@ impl NameKeys {
     }
 }
 
-impl MirrorHandler<'_> {
+/// Finds the substitutes for one request in a hub's lists, records and other revisions.
+pub(super) struct ModelFallbacks<'a> {
+    pub(super) lookup: &'a ResourceLookup<'a>,
+    pub(super) hub: &'a Hub,
+}
+
+impl<'a> ModelFallbacks<'a> {
+    pub(super) fn reader(&self) -> HubReader<'a> {
+        self.hub.reader(self.lookup.reader())
+    }
+
+    /// Answers from a model's records. `last_headers` holds the headers of the hub's last response that was no error.
+    pub(super) async fn answer_from_records(
+        &self,
+        last_headers: Option<&HeaderMap>,
+    ) -> Option<ProxyResponse> {
+        if last_headers.is_none() && self.hub_request().is_none() {
+            let rest = self.reader().rest_of_list(&self.lookup.node_path()).boxed().await?;
+            return Some(to_stale_response(self.lookup.client_request, rest));
+        }
+        self.recorded_model(last_headers).boxed().await
+    }
+
     /// Answers the request from stored file lists, or from the same file in another revision. Returns `None` if the cache has too little
     /// information.
     pub(super) async fn answer_from_known_files(&self) -> Option<ProxyResponse> {
         let hub_request = self.hub_request();
-        match self.mirror_request.form() {
+        match self.lookup.mirror_request.form() {
             StorageForm::Document(_) => Some(to_stale_response(
-                self.client_request,
+                self.lookup.client_request,
                 self.reader().answer_from_list(&hub_request?).await?,
             )),
             StorageForm::File | StorageForm::Blob => {
-                Box::pin(self.known_file(hub_request, self.node_path())).await
+                Box::pin(self.known_file(hub_request, self.lookup.node_path())).await
             }
         }
     }
@@ -92,10 +105,7 @@ impl MirrorHandler<'_> {
     /// Answers a model request from the cache, using the stored artifact records to resolve the revision to a commit. Returns `None` if
     /// data is missing. `last_headers` holds the headers of the hub's last response. If that response is already from the resolved commit,
     /// also returns `None`.
-    pub(super) async fn recorded_model(
-        &self,
-        last_headers: Option<&HeaderMap>,
-    ) -> Option<ProxyResponse> {
+    async fn recorded_model(&self, last_headers: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let hub_request = self.hub_request()?;
         let reader = self.reader();
         let resolved_commit = match hub_request.commit() {
@@ -118,18 +128,9 @@ impl MirrorHandler<'_> {
                 Box::pin(self.known_file(Some(commit_request), reader.locate(&path)?)).await
             }
             _ => Some(to_stale_response(
-                self.client_request,
+                self.lookup.client_request,
                 reader.answer_from_list(&commit_request).await?,
             )),
-        }
-    }
-
-    /// Finds a cached substitute for the requested document during an outage. First tries the document's other `Accept` formats. Then tries
-    /// the copy that the `warm` command stored for use under any host name.
-    pub(super) async fn stored_elsewhere(&self) -> Option<ProxyResponse> {
-        match Box::pin(self.stored_in_other_format()).await {
-            None => Box::pin(self.stored_for_any_host()).await,
-            stored => stored,
         }
     }
 
@@ -153,55 +154,14 @@ impl MirrorHandler<'_> {
         let name_entry = self.name_in_commit(&commit_request).await.ok()?;
         let paths = self.candidate_paths(&commit_request, commit_request.commit()).await;
         // Require a cached body even for `HEAD`, because the stale file is better than newer headers whose body is unavailable.
-        self.stored_body(name_entry, &paths).await
-    }
-
-    pub(super) fn mark_as_substitute(&self, mut response: ProxyResponse) -> ProxyResponse {
-        response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
-        // Replace `Cache-Control`, because the substitute's lifetime belongs to another URL.
-        let directives = if self.mirror_request.credentials.is_some() {
-            "private, no-cache"
-        } else {
-            "no-cache"
-        };
-        response.head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(directives));
-        response
-    }
-
-    pub(super) fn reader(&self) -> MirrorReader<'_> {
-        let host = self.mirror_request.host();
-        let credentials = self.mirror_request.credentials.as_ref();
-        MirrorReader {
-            mirrors: self.mirrors,
-            client_request: self.client_request,
-            host,
-            credentials,
-            source: &self.source,
-        }
-    }
-
-    pub(super) fn node_path(&self) -> NodePath {
-        let at = self.client_request.original.path_and_query.clone();
-        let located = self.mirror_request.located.clone();
-        NodePath { path_and_query: at, located }
-    }
-
-    /// Builds a cache request whose response will be sent to the client. The request therefore uses the client's HTTP method.
-    pub(super) fn request_for_client(
-        &self,
-        reader: MirrorReader<'_>,
-        path: &NodePath,
-        step: MirrorStep,
-        headers: HeaderMap,
-    ) -> ProxyRequest {
-        reader.request_for_client(path, step, self.client_request.method.clone(), headers)
+        self.lookup.stored_body(name_entry, &paths).await
     }
 
     /// Parses the request as a model hub request. If an earlier `HEAD` has tied the download to a commit, uses that commit.
     pub(super) fn hub_request(&self) -> Option<HubRequest> {
-        let preset = self.client_request.preset()?;
-        let place = &self.mirror_request.located.place;
-        let bound = preset.bound_path(&as_client(self.client_request, ""));
+        let preset = self.lookup.client_request.preset()?;
+        let place = &self.lookup.mirror_request.located.place;
+        let bound = preset.bound_path(&as_client(self.lookup.client_request, ""));
         let bound = bound.map(|path| UpstreamLocation { path, ..place.clone() });
         bound
             .and_then(|bound| HubRequest::of(preset, &bound))
@@ -228,8 +188,9 @@ impl MirrorHandler<'_> {
                 }
             }
         };
-        if self.client_request.method == Method::HEAD {
+        if self.lookup.client_request.method == Method::HEAD {
             return self
+                .lookup
                 .send_body(name_entry)
                 .await
                 .ok_or_log("the body of a name entry is unavailable");
@@ -239,7 +200,7 @@ impl MirrorHandler<'_> {
             let commit = HubRequest::commit_of(name_entry.head.headers());
             paths.extend(self.candidate_paths(hub_request, commit).await);
         }
-        self.stored_body(name_entry, &paths).await
+        self.lookup.stored_body(name_entry, &paths).await
     }
 
     /// Finds a file's name entry (a bodiless response that points to a shared body). Looks in the commit that `commit_request` requests,
@@ -292,9 +253,9 @@ impl MirrorHandler<'_> {
         list_response: Response<String>,
     ) -> Option<ProxyResponse> {
         let is_visible = list_response.status() == StatusCode::NOT_FOUND
-            || self.client_request.method == Method::HEAD
+            || self.lookup.client_request.method == Method::HEAD
                 && self.may_read_a_file(&commit_request.repository).await;
-        is_visible.then(|| to_stale_response(self.client_request, list_response))
+        is_visible.then(|| to_stale_response(self.lookup.client_request, list_response))
     }
 
     /// Whether this node stores a name entry of the repository that the client may read.
@@ -304,7 +265,7 @@ impl MirrorHandler<'_> {
         let files_path = repository.files_path();
         // The first keys are enough, unless they all belong to other logins.
         for max_keys in [MAX_TRIES, MAX_SEARCHED_KEYS] {
-            let keys = self.mirrors.store.sorted_keys(&names.prefix, max_keys).await;
+            let keys = self.lookup.entries.store.sorted_keys(&names.prefix, max_keys).await;
             let files: Vec<_> =
                 keys.iter().filter_map(|key| names.file_of(key)).take(MAX_TRIES).collect();
             for file in files {
@@ -328,8 +289,8 @@ impl MirrorHandler<'_> {
         let HubQuery::File(file) = &hub_request.question else { return Vec::new() };
         let reader = self.reader();
         let Some(names) = NameKeys::new(reader, &hub_request.repository) else { return Vec::new() };
-        let mut revisions = names.revisions(&self.mirrors.store, commit).await;
-        let records = Box::pin(RecordReader::load_for_model(reader, &hub_request.repository)).await;
+        let mut revisions = names.revisions(&self.lookup.entries.store, commit).await;
+        let records = Box::pin(reader.records(&hub_request.repository)).await;
         for record in records.iter().flat_map(RecordReader::all).take(MAX_TRIES) {
             if !revisions.contains(&record.artifact.version) {
                 revisions.push(record.artifact.version.clone());
@@ -341,68 +302,4 @@ impl MirrorHandler<'_> {
             .filter_map(|revision| reader.locate(&format!("{files_path}{revision}/{file}")))
             .collect()
     }
-
-    /// Finds the cached body that the headers of `name_entry` identify, and combines both into one response. A body without a SHA-256 is
-    /// stored under the path that fetched it, so each of `paths` is tried.
-    pub(super) async fn stored_body(
-        &self,
-        name_entry: ProxyResponse,
-        paths: &[NodePath],
-    ) -> Option<ProxyResponse> {
-        let reader = self.reader();
-        let request = |reader: MirrorReader<'_>, path, step: MirrorStep| {
-            let headers = self.range_and_conditions(&step);
-            self.request_for_client(reader, path, step, headers)
-        };
-        let is_usable = |body: &ProxyResponse| {
-            matches!(body.head.status().as_u16(), 200 | 206 | 304 | 412 | 416)
-        };
-        let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
-            let whole_request = request(reader.anonymous(), paths.first()?, MirrorStep::Whole);
-            return reader.get_stored_for(whole_request).await.filter(is_usable);
-        };
-        if !self.satisfies_if_match(&name) {
-            return None;
-        }
-        // A Xet hash is not verifiable, so it does not lead to the body of another commit.
-        let own_path;
-        let mut paths = paths;
-        if has_only_xet_hash(name_entry.head.headers()) {
-            let requested = paths.first()?;
-            let at_commit = reader.locate_body(&requested.located, name_entry.head.headers());
-            own_path = [at_commit.unwrap_or_else(|| requested.clone())];
-            paths = &own_path;
-        }
-        let mut tried_keys = BTreeSet::new();
-        // If there is no digest, try only the first path, because an `ETag` identifies content only at its own URL.
-        let max_paths = if name.digest.is_some() { paths.len() } else { 1 };
-        for path in paths.iter().take(max_paths) {
-            let request = request(reader, path, MirrorStep::Body(name.clone()));
-            if tried_keys.insert(request.key().to_owned())
-                && let Some(body) = reader.get_stored_for(request).await
-                && is_usable(&body)
-                && grants_access(&name_entry.head, &body.head)
-            {
-                return Some(join_name_and_body(name_entry, body));
-            }
-        }
-        None
-    }
-}
-
-/// Converts `generated_response`, which was built from a file list or artifact record, into a client response marked as stale.
-pub(in crate::mirror) fn to_stale_response(
-    request: &ProxyRequest,
-    generated_response: Response<impl Into<Bytes>>,
-) -> ProxyResponse {
-    let (head, body) = generated_response.map(Into::into).into_parts();
-    let result =
-        CacheResult::new(CacheStatus::hit(0), ProxyCacheOutcome::Stale, Reason::OriginError);
-    let mut response =
-        ProxyResponse::new(request, Response::from_parts(head, ()), ProxyBody::Empty, result);
-    response.head.extensions_mut().insert(GeneratedFromList);
-    if !body.is_empty() {
-        set_body(request, &mut response, body);
-    }
-    response
 }

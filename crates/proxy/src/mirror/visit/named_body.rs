@@ -1,4 +1,5 @@
 //! Fetches the shared body that a name entry points to, and combines the two into the client's response.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE};
@@ -6,23 +7,26 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::{Family, StorageForm};
 
-use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::logged::LoggedResult as _;
 use crate::mirror::early_bodies::{WHOLE_RANGE, early_key};
-use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::hot::basis::ResponseDependencies;
+use crate::mirror::lookup::ResourceLookup;
+use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::mirror::response::{as_client, grants_access, join_name_and_body};
-use crate::mirror::steps::StepSource;
+use crate::mirror::steps::{MirrorResult, StepSource};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
-use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER};
+use crate::request::mirrored::{
+    LENGTH_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, has_only_xet_hash,
+};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::upstream::{OriginError, StatusClass};
 
-impl MirrorHandler<'_> {
+impl ResourceLookup<'_> {
     /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a
     /// response that has only headers, and refers to a shared body that is stored separately.
-    pub(super) async fn send_body(&self, mut name_entry: ProxyResponse) -> MirrorResult {
+    pub(crate) async fn send_body(&self, mut name_entry: ProxyResponse) -> MirrorResult {
         if name_entry.result.reason == Some(Reason::OriginError) {
             Box::pin(self.use_complete_version(name_entry.head.headers_mut())).await;
         }
@@ -60,7 +64,7 @@ impl MirrorHandler<'_> {
             }
             let request = self.request_for_body(name, name_entry.head.headers());
             if matches!(self.mirror_request.form(), StorageForm::File)
-                && !self.mirrors.store.may_contain(request.key())
+                && !self.entries.store.may_contain(request.key())
                 && let Some(public_body) =
                     Box::pin(self.public_body(&request, name_entry.head.headers())).await
             {
@@ -86,21 +90,68 @@ impl MirrorHandler<'_> {
         }
     }
 
+    /// Finds the cached body that the headers of `name_entry` identify, and combines both into one response. A body without a SHA-256 is
+    /// stored under the path that fetched it, so each of `paths` is tried.
+    pub(super) async fn stored_body(
+        &self,
+        name_entry: ProxyResponse,
+        paths: &[NodePath],
+    ) -> Option<ProxyResponse> {
+        let reader = self.reader();
+        let request = |reader: MirrorReader<'_>, path, step: MirrorStep| {
+            let headers = self.range_and_conditions(&step);
+            self.request_for_client(reader, path, step, headers)
+        };
+        let is_usable = |body: &ProxyResponse| {
+            matches!(body.head.status().as_u16(), 200 | 206 | 304 | 412 | 416)
+        };
+        let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
+            let whole_request = request(reader.anonymous(), paths.first()?, MirrorStep::Whole);
+            return reader.get_stored_for(whole_request).await.filter(is_usable);
+        };
+        if !self.satisfies_if_match(&name) {
+            return None;
+        }
+        // A Xet hash is not verifiable, so it does not lead to the body of another commit.
+        let own_path;
+        let mut paths = paths;
+        if has_only_xet_hash(name_entry.head.headers()) {
+            let requested = paths.first()?;
+            let at_commit = reader.locate_body(&requested.located, name_entry.head.headers());
+            own_path = [at_commit.unwrap_or_else(|| requested.clone())];
+            paths = &own_path;
+        }
+        let mut tried_keys = BTreeSet::new();
+        // If there is no digest, try only the first path, because an `ETag` identifies content only at its own URL.
+        let max_paths = if name.digest.is_some() { paths.len() } else { 1 };
+        for path in paths.iter().take(max_paths) {
+            let request = request(reader, path, MirrorStep::Body(name.clone()));
+            if tried_keys.insert(request.key().to_owned())
+                && let Some(body) = reader.get_stored_for(request).await
+                && is_usable(&body)
+                && grants_access(&name_entry.head, &body.head)
+            {
+                return Some(join_name_and_body(name_entry, body));
+            }
+        }
+        None
+    }
+
     /// Returns the body's [`early_key`], if this node may have to fetch all of it. A member cannot know that.
-    pub(super) fn missing_body(&self) -> Option<String> {
+    pub(crate) fn missing_body(&self) -> Option<String> {
         let client = self.client_request;
         let wants_all = client.method == Method::GET
             && client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
             && !CONDITIONAL_HEADERS.iter().any(|name| client.headers.contains_key(name));
         if !wants_all
             || client.preset()?.family() == Family::Hub
-            || self.mirrors.members().is_some()
+            || self.entries.members().is_some()
             || !matches!(self.source, StepSource::Cache)
         {
             return None;
         }
         early_key(&self.mirror_request).filter(|key| {
-            !self.mirrors.in_flight.contains(key) && !self.mirrors.store.may_contain(key)
+            !self.entries.in_flight.contains(key) && !self.entries.store.may_contain(key)
         })
     }
 

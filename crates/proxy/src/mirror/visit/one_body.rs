@@ -8,10 +8,10 @@ use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
-use super::MirrorHandler;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::reader::NodePath;
 use crate::mirror::response::grants_access;
 use crate::request::ProxyRequest;
@@ -20,10 +20,10 @@ use crate::request::mirrored::{
 };
 use crate::route::LocatedResource;
 
-impl MirrorHandler<'_> {
+impl ResourceLookup<'_> {
     /// Looks up the entry that maps this file's URL to a shared body for clients without credentials. The entry is a bodiless response, and
     /// is only created from the service's response to an anonymous request. Returns `None` if the shared body is not cached.
-    pub(super) async fn public_name(&self) -> Result<Option<ProxyResponse>, ProxyError> {
+    pub(crate) async fn public_name(&self) -> Result<Option<ProxyResponse>, ProxyError> {
         let Some(stored_entry) =
             self.reader().anonymous().get_stored(&self.node_path(), MirrorStep::Name).await
         else {
@@ -88,7 +88,7 @@ impl MirrorHandler<'_> {
         let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
         let len = parse_header::<u64>(name_entry.headers(), &LENGTH_HEADER);
-        if let Some(body) = self.mirrors.in_flight.find_arriving_body(request.key(), |_| true) {
+        if let Some(body) = self.entries.in_flight.find_arriving_body(request.key(), |_| true) {
             return lengths_may_match(len, body.len);
         }
         let body = reader.get_stored_for(request).await;

@@ -10,9 +10,10 @@ use tokio::time::timeout;
 
 use super::own_responses::{MUTABLE_CACHE_CONTROL, OwnResponder, UNPUBLISHED_MESSAGE};
 use crate::cache::response::ProxyResponse;
-use crate::mirror::lfs::{Cause, read_all};
+use crate::mirror::hub_reader::HubReader;
 use crate::mirror::query::is_query;
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::request_body::{Cause, read_all};
 use crate::mirror::response::as_client;
 use crate::mirror::steps::MirrorResult;
 use crate::route::spelling;
@@ -34,11 +35,12 @@ pub(super) fn read_query(body: RequestBody) -> PendingQuery {
 /// A request about an own model.
 pub(super) struct OwnModel<'a> {
     pub(super) own: &'a OwnResponder<'a>,
+    pub(super) reader: HubReader<'a>,
 }
 
 impl OwnModel<'_> {
     pub(super) async fn answer(&self, body: Option<PendingQuery>) -> MirrorResult {
-        let client = self.own.reader.client_request;
+        let client = self.reader.client_request;
         let preset = self.own.preset;
         // Treat `raw/` paths as ordinary file requests, because an imported folder has no Git LFS pointer files.
         let file = preset
@@ -61,7 +63,7 @@ impl OwnModel<'_> {
         let Some(request) = hub_request.as_ref().or(auth_check.as_ref()) else {
             return Ok(self.own.not_found(ONLY_FILES_MESSAGE));
         };
-        let records = RecordReader::load_for_model(self.own.reader, &request.repository).await;
+        let records = self.reader.records(&request.repository).await;
         match self.own.if_published(records).await? {
             None => Ok(self.hub_error("RepoNotFound", UNPUBLISHED_MESSAGE)),
             Some(_) if hub_request.is_none() => Ok(self.own.respond(HubRequest::access_granted())),
@@ -90,7 +92,7 @@ impl OwnModel<'_> {
                 return Ok(response);
             }
         }
-        let answer = self.own.reader.answer_from_record(records, model, hub_request).await;
+        let answer = self.reader.answer_from_record(records, model, hub_request).await;
         Ok(self.own.respond(answer.ok_or(OriginError::OwnName)?))
     }
 

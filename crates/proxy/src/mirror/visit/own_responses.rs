@@ -4,10 +4,11 @@ use http::{HeaderMap, HeaderValue, Response};
 use straightway_caching::Forward;
 use straightway_mirrors::{Preset, UpstreamLocation};
 
-use super::{MirrorHandler, locate};
 use crate::cache::response::{CacheResult, ProxyResponse};
-use crate::mirror::hot::ResponseDependencies;
-use crate::mirror::pulls::Pull;
+use crate::mirror::hot::basis::ResponseDependencies;
+use crate::mirror::lookup::{ResourceLookup, locate};
+use crate::mirror::own_names::OwnNames;
+use crate::mirror::pulls::{Pull, PullTable};
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::response::{as_client, finish, local_response};
@@ -38,6 +39,8 @@ pub(super) struct OwnResponder<'a> {
     /// An anonymous reader. The client's credentials are ignored, because only the service could check them.
     pub(super) reader: MirrorReader<'a>,
     pub(super) preset: &'static dyn Preset,
+    pub(super) own_names: &'a OwnNames,
+    pub(super) pulls: &'a PullTable,
 }
 
 impl<'a> OwnResponder<'a> {
@@ -59,7 +62,7 @@ impl<'a> OwnResponder<'a> {
             return Ok(None);
         }
         let route = &self.reader.client_request.route;
-        match self.reader.mirrors.ownership(route, records.name.repository).await {
+        match self.own_names.ownership(route, records.name.repository).await {
             Ownership::Service => Ok(None),
             Ownership::Own | Ownership::Unknown => Err(OriginError::OwnName),
         }
@@ -68,7 +71,7 @@ impl<'a> OwnResponder<'a> {
     /// Serves the blob at `path`, relative to the mirror's route, as a pull of `place`. Applies the client's range and conditional
     /// headers.
     pub(super) async fn stored_blob(&self, path: &str, place: &UpstreamLocation) -> MirrorResult {
-        let MirrorReader { mirrors, client_request: client, source, .. } = self.reader;
+        let MirrorReader { entries, client_request: client, source, .. } = self.reader;
         let uri = format!("{}{}", client.route.settings.path, spelling::path(path)).parse();
         let mut headers = client.headers.clone();
         headers.remove(AUTHORIZATION);
@@ -83,16 +86,16 @@ impl<'a> OwnResponder<'a> {
         let MirrorRouting::Cached(located) = locate(&file_request) else {
             return Err(OriginError::OwnName.into());
         };
-        let (visit, _) =
-            MirrorHandler::new(mirrors, &file_request, self.preset, *located, source.clone());
-        Ok(self.send_file(visit.resolve_and_send().await?, place))
+        let (lookup, _) =
+            ResourceLookup::new(entries, &file_request, self.preset, *located, source.clone());
+        Ok(self.send_file(lookup.resolve_and_send().await?, place))
     }
 
     pub(super) fn send_file(&self, file: ProxyResponse, place: &UpstreamLocation) -> ProxyResponse {
-        let MirrorReader { mirrors, client_request: client, source, .. } = self.reader;
+        let MirrorReader { client_request: client, source, .. } = self.reader;
         let response = finish(client, self.preset, file);
         let pull = Pull::from_response(client, self.preset, place, &response.head);
-        mirrors.count_unless_dry_run(pull.as_ref(), client, source);
+        source.count_pull(self.pulls, pull.as_ref(), client);
         mark_as_derived(response, pull)
     }
 

@@ -24,19 +24,21 @@ use straightway_mirrors::record::{
 };
 use straightway_mirrors::{Resource, Rewrite, StorageForm};
 
-use super::MirrorHandler;
-use super::known::to_stale_response;
+use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
+use crate::mirror::index_tables::{ReleaseTables, with_weight};
+use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::made_pages::{
-    MadePage, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
+    MadePage, MadePages, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
 use crate::mirror::media_type::{HTML, is_html};
 use crate::mirror::reader::NodePath;
-use crate::mirror::recent::ReusePolicy;
+use crate::mirror::recent::{ResultCache, ReusePolicy};
 use crate::mirror::recorded::RecordReader;
+use crate::mirror::response::to_stale_response;
 use crate::mirror::steps::StepSource;
-use crate::mirror::tables::with_weight;
+use crate::mirror::tables::TableCache;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::MirrorStep;
@@ -48,18 +50,46 @@ const LINKS_PER_LOOKUP: usize = 8192;
 /// The stored sources of a page are an imported document and the last page of the service, in that order.
 const MAX_SOURCES: usize = 2;
 
-impl MirrorHandler<'_> {
+/// What the node remembers about the pages that it makes from records.
+#[derive(Debug, Default)]
+pub(in crate::mirror) struct PageCaches {
+    tables: Arc<ReleaseTables>,
+    plans: ResultCache<PagePlan>,
+    pages: MadePages,
+    /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
+    /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
+    /// a file that could not be added, because the file is not cached for the client.
+    unmodified_pages: BoundedTable<bool, 8192>,
+    /// For each page, the last contradiction with the records that the service was asked about.
+    settled_doubts: TableCache<(), { 4 << 20 }>,
+}
+
+/// The page of a package as one client gets it.
+#[derive(Clone, Copy)]
+pub(super) struct PackagePages<'a> {
+    pub(super) lookup: &'a ResourceLookup<'a>,
+    pub(super) caches: &'a PageCaches,
+}
+
+impl PageCaches {
+    pub(in crate::mirror) fn new(tables: Arc<ReleaseTables>) -> Self {
+        Self { tables, ..Self::default() }
+    }
+}
+
+impl PackagePages<'_> {
     /// Builds a package's index page from the last page that upstream sent and from this node's artifact records. Returns `None` if the
     /// upstream page needs no changes, or if the package is unknown.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         self.empty_page(records)?;
         // Allow a briefly outdated page only on an offline mirror. An online service may revoke the client's access at any time.
-        let reuse_policy = self.mirrors.reuse_policy(self.client_request.is_offline());
+        let reuse_policy =
+            self.lookup.entries.reuse_policy(self.lookup.client_request.is_offline());
         // A source that breaks midway must not hide the imported versions, so each further attempt leaves out one more.
         for max_sources in (0..=MAX_SOURCES).rev() {
             let key = (records.result_cache_key(), self.page_key(), max_sources);
             let make_plan = self.plan_without_service(records, max_sources).boxed();
-            let plans = &self.mirrors.recent_results.plans;
+            let plans = &self.caches.plans;
             if let Some(plan) = plans.get_or_compute(key, reuse_policy, make_plan).await
                 && let Some(page) = self.made_page(records, &plan).boxed().await
             {
@@ -102,11 +132,16 @@ impl MirrorHandler<'_> {
             Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
         };
         // Routes that differ only in their host may have one key for the page, but list other versions.
-        let key =
-            ("own", self.client_request.route.id(), records.result_cache_key(), self.page_key());
-        let plans = &self.mirrors.recent_results.plans;
-        let plan =
-            plans.get_or_compute(key, self.mirrors.reuse_policy(true), make_plan.boxed()).await;
+        let key = (
+            "own",
+            self.lookup.client_request.route.id(),
+            records.result_cache_key(),
+            self.page_key(),
+        );
+        let plans = &self.caches.plans;
+        let plan = plans
+            .get_or_compute(key, self.lookup.entries.reuse_policy(true), make_plan.boxed())
+            .await;
         let plan = plan.ok_or(OriginError::OwnName)?;
         let page = self.made_page(records, &plan).boxed().await.ok_or(OriginError::OwnName)?;
         Ok(page.response.clone().map(|page| self.respond_with(page)))
@@ -115,20 +150,25 @@ impl MirrorHandler<'_> {
     /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` belongs to that page. Returns
     /// `None` if nothing was added.
     pub(super) async fn with_kept_versions(&self, headers: &HeaderMap) -> Option<ProxyResponse> {
-        let records = RecordReader::load(self.reader(), &self.mirror_request.located.place).await?;
+        let records =
+            RecordReader::load(self.lookup.reader(), &self.lookup.mirror_request.located.place)
+                .await?;
         let mut kept_records = records.all();
         kept_records.retain(|record| record.is_kept);
         kept_records.first()?;
         self.empty_page(&records)?;
-        let results = &self.mirrors.recent_results;
+        let results = self.caches;
         let etag = headers.get(ETAG);
         let key = self.page_version(&records, headers);
         // Trust an earlier result only if the page has an `ETag`, because `Date` cannot show a change within the same second.
         if etag.is_some() && matches!(results.unmodified_pages.get(&key), Some((true, _))) {
             return None;
         }
-        let reuse_policy =
-            if etag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
+        let reuse_policy = if etag.is_some() {
+            self.lookup.entries.reuse_policy(true)
+        } else {
+            ReusePolicy::default()
+        };
         let make_plan = Box::pin(async {
             let sources = match etag {
                 Some(etag) => vec![SourceVersion::Current(etag.clone())],
@@ -148,10 +188,12 @@ impl MirrorHandler<'_> {
         let plan = results.plans.get_or_compute(&key, reuse_policy, make_plan).await?;
         let Some(page) = self.made_page(&records, &plan).boxed().await else {
             // An unusable web page is an outage, unless a gateway may have refused a login with it.
-            if !self.is_web_page(headers) || self.mirror_request.credentials.is_some() {
+            if !self.is_web_page(headers) || self.lookup.mirror_request.credentials.is_some() {
                 return None;
             }
-            return Some(self.mark_as_substitute(self.recorded_page(&records).boxed().await?));
+            return Some(
+                self.lookup.mark_as_substitute(self.recorded_page(&records).boxed().await?),
+            );
         };
         let Some(page) = page.response.clone() else {
             results
@@ -167,11 +209,11 @@ impl MirrorHandler<'_> {
     /// Whether the package page with these `headers` already lists every kept file, according to an earlier call of
     /// [`Self::with_kept_versions`].
     pub(super) async fn lists_kept_files(&self, headers: &HeaderMap) -> bool {
-        let place = &self.mirror_request.located.place;
-        let Some(records) = RecordReader::load(self.reader(), place).await else {
+        let place = &self.lookup.mirror_request.located.place;
+        let Some(records) = RecordReader::load(self.lookup.reader(), place).await else {
             return false;
         };
-        let complete_pages = &self.mirrors.recent_results.unmodified_pages;
+        let complete_pages = &self.caches.unmodified_pages;
         records.all().iter().all(|record| !record.is_kept)
             || matches!(complete_pages.get(self.page_version(&records, headers)), Some((true, _)))
     }
@@ -182,7 +224,7 @@ impl MirrorHandler<'_> {
         records: &RecordReader<'_>,
         max_sources: usize,
     ) -> Option<PagePlan> {
-        let is_offline = self.client_request.is_offline();
+        let is_offline = self.lookup.client_request.is_offline();
         let last_page = self.last_page(None).boxed().await;
         let sources: Vec<_> =
             self.imported_document().await.into_iter().chain(last_page).take(max_sources).collect();
@@ -225,18 +267,17 @@ impl MirrorHandler<'_> {
             let edits = PageEdits { is_substitute, ..(*plan.edits).clone() };
             Some((PageWriter::new(records.kind, self.empty_page(records)?, edits), sources))
         };
-        let epoch = [self.mirrors.in_flight.purge_count(), self.client_request.route.table_id];
-        self.mirrors
-            .recent_results
-            .pages
-            .find_or_make(&self.page_key(), epoch, plan, open.boxed())
-            .await
+        let epoch = [
+            self.lookup.entries.in_flight.purge_count(),
+            self.lookup.client_request.route.table_id,
+        ];
+        self.caches.pages.find_or_make(&self.page_key(), epoch, plan, open.boxed()).await
     }
 
     /// Opens the service's page separately, because the response for the client may be a 304 or have no body.
     async fn current_page(&self, planned: Option<&SourceVersion>) -> Option<PageSource> {
-        let reader = self.reader();
-        let path = self.node_path();
+        let reader = self.lookup.reader();
+        let path = self.lookup.node_path();
         let stored =
             reader.get_stored(&path, MirrorStep::Whole).await.and_then(PageSource::current);
         // While a new version arrives, the cache still has the previous one.
@@ -252,19 +293,21 @@ impl MirrorHandler<'_> {
 
     /// Whether `headers` are those of HTML, which this kind of index never is. A gateway sends that to the clients that it refuses.
     fn is_web_page(&self, headers: &HeaderMap) -> bool {
-        is_html(headers) == Some(true) && !self.mirror_request.resource().accept.contains(HTML)
+        is_html(headers) == Some(true)
+            && !self.lookup.mirror_request.resource().accept.contains(HTML)
     }
 
     /// Other versions are listed only for the readers of the package's page. A private index may store its files on a public host, under
     /// paths that only its page reveals.
     fn is_listed_for_all(&self, record: &StoredRecord) -> bool {
         record.reason == RecordReason::Imported
-            || record.artifact.is_listed_in(&self.client_request.route.key_scope())
+            || record.artifact.is_listed_in(&self.lookup.client_request.route.key_scope())
     }
 
     /// Whether the package's page is stored for this client, at the route's path or a former one.
     async fn has_page_of_package(&self) -> bool {
-        let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
+        let indices =
+            (0..u8::MAX).take(self.lookup.client_request.route.former_link_paths().count());
         for former_links in [None].into_iter().chain(indices.map(Some)) {
             if let Some(page) = self.last_page(former_links).await
                 && self.is_page_of_package(page).await
@@ -278,13 +321,13 @@ impl MirrorHandler<'_> {
     /// Whether `page` is the package's own. A gateway may answer a client that it refuses with 200, and any type and text.
     async fn is_page_of_package(&self, page: PageSource) -> bool {
         // A dry run has no bodies, and no client gets its result.
-        if matches!(self.source, StepSource::DryRun(_)) {
+        if matches!(self.lookup.source, StepSource::DryRun(_)) {
             return true;
         }
         let listing = match page.version.clone() {
             Some(version) => {
                 let read = async { self.table_of(page).await.map(with_weight) };
-                let tables = &self.mirrors.tables.releases;
+                let tables = &self.caches.tables.releases;
                 tables.find_or_make(("proof", self.page_key()), version, read.boxed()).await
             }
             None => self.table_of(page).await.map(Arc::new),
@@ -295,22 +338,22 @@ impl MirrorHandler<'_> {
     /// Opens the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
     /// former paths.
     async fn last_page(&self, former_links: Option<u8>) -> Option<PageSource> {
-        let mut request = self.client_request.subrequest(Method::GET, HeaderMap::new());
+        let mut request = self.lookup.client_request.subrequest(Method::GET, HeaderMap::new());
         request.client.takes_mapped = false;
         request.client.former_links = former_links;
-        let visit = MirrorHandler {
+        let lookup = ResourceLookup {
             client_request: &request,
-            mirror_request: self.mirror_request.clone(),
-            source: self.source.clone(),
-            ..*self
+            mirror_request: self.lookup.mirror_request.clone(),
+            source: self.lookup.source.clone(),
+            ..*self.lookup
         };
         if let Some(page) =
-            visit.reader().get_stored_or_public(&self.node_path(), MirrorStep::Whole).await
+            lookup.reader().get_stored_or_public(&self.lookup.node_path(), MirrorStep::Whole).await
         {
             return PageSource::stored(page);
         }
-        match visit.stored_in_other_format().boxed().await.and_then(PageSource::substitute) {
-            None => PageSource::substitute(visit.stored_for_any_host().boxed().await?),
+        match lookup.stored_in_other_format().boxed().await.and_then(PageSource::substitute) {
+            None => PageSource::substitute(lookup.stored_for_any_host().boxed().await?),
             source => source,
         }
     }
@@ -318,8 +361,8 @@ impl MirrorHandler<'_> {
     /// Opens an npm package document that an older release stored during an import. Those releases had no artifact records. The document's
     /// links are relative.
     async fn imported_document(&self) -> Option<PageSource> {
-        let reader = self.reader().anonymous();
-        let located = &self.mirror_request.located;
+        let reader = self.lookup.reader().anonymous();
+        let located = &self.lookup.mirror_request.located;
         if !located.resource.rewrite().is_some_and(Rewrite::emits_absolute_urls) {
             return None;
         }
@@ -415,8 +458,8 @@ impl MirrorHandler<'_> {
         records: &RecordReader<'_>,
         links: Vec<String>,
     ) -> HashMap<String, bool> {
-        let route = &self.client_request.route;
-        let node_url = self.client_request.node_url();
+        let route = &self.lookup.client_request.route;
+        let node_url = self.lookup.client_request.node_url();
         let mut node_links = Vec::new();
         let mut urls = Vec::new();
         for link in links {
@@ -451,20 +494,27 @@ impl MirrorHandler<'_> {
 
     /// The URL prefix of links to this mirror's files.
     fn link_base(&self) -> String {
-        let has_absolute_links =
-            self.mirror_request.resource().rewrite().is_some_and(Rewrite::emits_absolute_urls);
+        let has_absolute_links = self
+            .lookup
+            .mirror_request
+            .resource()
+            .rewrite()
+            .is_some_and(Rewrite::emits_absolute_urls);
         let node_url =
-            if has_absolute_links { self.client_request.node_url() } else { String::new() };
-        node_url + self.client_request.route_path()
+            if has_absolute_links { self.lookup.client_request.node_url() } else { String::new() };
+        node_url + self.lookup.client_request.route_path()
     }
 
     fn empty_page(&self, records: &RecordReader<'_>) -> Option<Box<dyn PackagePage>> {
-        records.kind.rules().page(&records.name.repository, &self.mirror_request.located.place.path)
+        records
+            .kind
+            .rules()
+            .page(&records.name.repository, &self.lookup.mirror_request.located.place.path)
     }
 
     fn no_edits(&self, mode: PageMergeMode) -> PageEdits {
         PageEdits {
-            accept: self.mirror_request.resource().accept,
+            accept: self.lookup.mirror_request.resource().accept,
             base_url: self.link_base(),
             mode,
             is_substitute: false,
@@ -477,7 +527,7 @@ impl MirrorHandler<'_> {
 
     /// The cache key of the page for this client's credentials, format and host name.
     fn page_key(&self) -> String {
-        self.request(MirrorStep::Whole, None).key().to_owned()
+        self.lookup.request(MirrorStep::Whole, None).key().to_owned()
     }
 
     /// Returns a key that changes whenever the service's page (identified by its `headers`) or the artifact records change.
@@ -491,7 +541,7 @@ impl MirrorHandler<'_> {
     }
 
     fn respond_with(&self, mut response: Response<Bytes>) -> ProxyResponse {
-        if self.range_and_conditions(&MirrorStep::Whole).get(IF_NONE_MATCH)
+        if self.lookup.range_and_conditions(&MirrorStep::Whole).get(IF_NONE_MATCH)
             == response.headers().get(ETAG)
         {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -501,6 +551,6 @@ impl MirrorHandler<'_> {
         response
             .headers_mut()
             .extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
-        to_stale_response(self.client_request, response)
+        to_stale_response(self.lookup.client_request, response)
     }
 }

@@ -11,20 +11,21 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::range::{Decision, decide};
 use straightway_mirrors::{Family, HubRequest, Preset, raw_pointer, raw_to_resolve_path};
 
-use super::{
-    MirrorResult, OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT,
-    indicates_outage, is_found, locate,
-};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::fields::is_outage;
-use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::hot::basis::ResponseDependencies;
+use crate::mirror::hub_reader::Hub;
+use crate::mirror::lookup::{
+    OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT, indicates_outage,
+    is_found, locate, login_of,
+};
 use crate::mirror::reader::MirrorReader;
-use crate::mirror::recorded::RecordReader;
 use crate::mirror::response::{HasOnlyXetHash, as_client, finish, local_response, set_body};
-use crate::mirror::service::MirrorService;
-use crate::mirror::steps::StepSource;
+use crate::mirror::server::{ServerHandle, Stage};
+use crate::mirror::steps::{MirrorResult, StepSource};
 use crate::ranges::content_range;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -37,7 +38,9 @@ const NO_LOGIN_MESSAGE: &str = "the request has no token; log in first";
 
 /// A client's `GET` or `HEAD` of a path that the mirror does not cache.
 pub(super) struct BypassHandler<'a> {
-    pub(super) mirrors: &'a Arc<MirrorService>,
+    pub(super) entries: &'a Arc<MirrorEntries>,
+    pub(super) hub: &'a Hub,
+    pub(super) server: &'a ServerHandle,
     pub(super) client: &'a Arc<ProxyRequest>,
     pub(super) preset: &'static dyn Preset,
     pub(super) source: StepSource,
@@ -91,7 +94,7 @@ impl BypassHandler<'_> {
 
     /// Passes the request on to the service, never with the route's credentials.
     async fn forward(&self) -> MirrorResult {
-        let response = self.source.bypass(&self.mirrors.cache, self.client).await?;
+        let response = self.source.bypass(&self.entries.cache, self.client).await?;
         Ok(finish(self.client, self.preset, response))
     }
 
@@ -120,22 +123,14 @@ impl BypassHandler<'_> {
     /// Answers an `auth-check` request (may this client access the model?) without contacting the hub. Grants access if the client may read
     /// at least one version in the node's artifact records. Returns `None` if only the hub can decide.
     async fn auth_check(&self, request: &HubRequest) -> Option<ProxyResponse> {
-        let mut credentials = self.preset.credentials(&as_client(self.client, ""));
-        if let Some(credentials) = &mut credentials {
-            credentials.set_sensitive(true);
-        }
-        let reader = MirrorReader {
-            mirrors: self.mirrors,
-            client_request: self.client,
-            host: None,
-            credentials: credentials.as_ref(),
-            source: &self.source,
-        };
-        if RecordReader::load_for_model(reader, &request.repository)
-            .await?
-            .may_see_any(|_| true)
-            .await
-        {
+        let credentials = login_of(self.client, self.preset);
+        let reader = self.hub.reader(MirrorReader::at_origin(
+            self.entries,
+            self.client,
+            credentials.as_ref(),
+            &self.source,
+        ));
+        if reader.records(&request.repository).await?.may_see_any(|_| true).await {
             return Some(self.respond(HubRequest::access_granted()));
         }
         reader.redirect_of_alias(request).await
@@ -199,7 +194,10 @@ impl BypassHandler<'_> {
         if !matches!(locate(&request), MirrorRouting::Cached(_)) {
             return Ok(None);
         }
-        let mut response = self.mirrors.serve(&request, self.preset, self.source.clone()).await?;
+        let mut response = self
+            .server
+            .serve_from(Stage::Rules(self.source.clone()), &request, self.preset)
+            .await?;
         ResponseDependencies::prevent_reuse(&mut response);
         if response.head.status().is_success() {
             response.head.headers_mut().remove(LOCATION);

@@ -7,16 +7,14 @@ use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
 use straightway_mirrors::record::{RecordReason, StoredRecord};
 
-use super::MirrorHandler;
-use super::known::to_stale_response;
 use super::own_responses::{MUTABLE_CACHE_CONTROL, OwnResponder, RecordRole};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::mirror::lists::read_to_vec;
-use crate::mirror::reader::ReadFailure;
+use crate::mirror::lookup::ResourceLookup;
+use crate::mirror::reader::{ReadFailure, read_to_vec};
 use crate::mirror::recorded::RecordReader;
-use crate::mirror::response::grants_access;
+use crate::mirror::response::{grants_access, to_stale_response};
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, SharedBodyId, parse_header};
 
 /// Maximum size of a cached tag list, referrers list or manifest that is read into memory.
@@ -24,7 +22,7 @@ const MAX_LIST_BYTES: usize = 4 << 20;
 
 /// A request about an image, and the records of its repository.
 pub(super) struct RecordedImage<'a> {
-    pub(super) visit: &'a MirrorHandler<'a>,
+    pub(super) lookup: &'a ResourceLookup<'a>,
     pub(super) records: &'a RecordReader<'a>,
     pub(super) role: RecordRole<'a>,
 }
@@ -32,11 +30,11 @@ pub(super) struct RecordedImage<'a> {
 impl RecordedImage<'_> {
     /// Returns `None` if the records have no answer, or add nothing to the registry's last response.
     pub(super) async fn answer(&self) -> Result<Option<ProxyResponse>, ProxyError> {
-        let Self { visit, records, role } = *self;
+        let Self { lookup, records, role } = *self;
         if let (Some(tag), RecordRole::Substitute(last)) = (&records.name.version, role) {
             return Ok(self.manifest_of_tag(tag, last).await);
         }
-        let place = &visit.mirror_request.located.place;
+        let place = &lookup.mirror_request.located.place;
         let query = place.query.as_deref().unwrap_or_default();
         let path = percent_decode_str(&place.path).decode_utf8_lossy();
         let mut segments = path.rsplitn(3, '/');
@@ -50,7 +48,7 @@ impl RecordedImage<'_> {
             // Use the registry's last list unless a version was imported, because only an import can add entries to it.
             (_, RecordRole::Substitute(Some(_))) if !records.all().iter().any(is_imported) => None,
             ("tags", _) => {
-                let node_path = visit.client_request.original.path_and_query.path();
+                let node_path = lookup.client_request.original.path_and_query.path();
                 self.tags().await.map(|tags| tag_list(name, &tags, node_path, query))
             }
             ("referrers", _) => self.referrers(reference, query).await,
@@ -59,20 +57,20 @@ impl RecordedImage<'_> {
         };
         Ok(list.map(|list| match role {
             RecordRole::Own(own) => own.respond(list),
-            RecordRole::Substitute(_) => to_stale_response(visit.client_request, list),
+            RecordRole::Substitute(_) => to_stale_response(lookup.client_request, list),
         }))
     }
 
     async fn manifest_of_tag(&self, tag: &str, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
-        let Self { visit, records, .. } = *self;
+        let Self { lookup, records, .. } = *self;
         let last = last.and_then(|headers| parse_header::<String>(headers, &DIGEST_HEADER));
         let digest = records
             .resolve_tag(tag, last.as_deref())
             .await
             .filter(|digest| Some(digest) != last.as_ref())?;
         let path = records.locate(&manifest_path(records, &digest))?;
-        let name_entry = visit.reader().get_stored_or_public(&path, MirrorStep::Name).await?;
-        visit.stored_body(name_entry, &[path]).await
+        let name_entry = lookup.reader().get_stored_or_public(&path, MirrorStep::Name).await?;
+        lookup.stored_body(name_entry, &[path]).await
     }
 
     async fn own_file(
@@ -81,7 +79,7 @@ impl RecordedImage<'_> {
         endpoint: &str,
         reference: &str,
     ) -> Result<Option<ProxyResponse>, ProxyError> {
-        let Self { visit, records, .. } = *self;
+        let Self { lookup, records, .. } = *self;
         let mut versions = records.own_versions();
         if versions.iter().any(|record| record.tags.contains_key(reference)) {
             versions.retain(|record| record.tags.contains_key(reference));
@@ -94,7 +92,7 @@ impl RecordedImage<'_> {
             Some(record.artifact.path_of(file))
         });
         let Some(path) = path else { return Ok(None) };
-        let mut response = own.stored_blob(&path, &visit.mirror_request.located.place).await?;
+        let mut response = own.stored_blob(&path, &lookup.mirror_request.located.place).await?;
         if tag.is_some() {
             response.head.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
         }
@@ -160,8 +158,8 @@ impl RecordedImage<'_> {
 
     /// Reads the cached registry response for the requested path without its query.
     async fn last_list(&self) -> Result<Option<Vec<u8>>, ReadFailure> {
-        let reader = self.visit.reader();
-        let Some(path) = reader.locate(self.visit.mirror_request.path()) else { return Ok(None) };
+        let reader = self.lookup.reader();
+        let Some(path) = reader.locate(self.lookup.mirror_request.path()) else { return Ok(None) };
         let Some(list) = reader.get_stored_or_public(&path, MirrorStep::Whole).await else {
             return Ok(None);
         };

@@ -6,8 +6,8 @@ use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::{Digest, StorageForm, UpstreamLocation};
 
-use super::MirrorHandler;
 use super::own_responses::RecordRole;
+use super::pages::PackagePages;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::recorded::RecordReader;
@@ -16,7 +16,7 @@ use crate::upstream::OriginError;
 
 /// A request about a package, and its records.
 pub(super) struct RecordedPackage<'a> {
-    pub(super) visit: &'a MirrorHandler<'a>,
+    pub(super) pages: PackagePages<'a>,
     pub(super) records: &'a RecordReader<'a>,
     pub(super) role: RecordRole<'a>,
 }
@@ -24,15 +24,16 @@ pub(super) struct RecordedPackage<'a> {
 impl RecordedPackage<'_> {
     /// Returns `None` if the records have no answer, or add nothing to the service's last page.
     pub(super) async fn answer(&self) -> Result<Option<ProxyResponse>, ProxyError> {
-        let Self { visit, records, role } = *self;
-        let place = &visit.mirror_request.located.place;
-        let headers = visit.range_and_conditions(&MirrorStep::Whole);
-        Ok(match (visit.mirror_request.form(), role) {
+        let Self { pages, records, role } = *self;
+        let lookup = pages.lookup;
+        let place = &lookup.mirror_request.located.place;
+        let headers = lookup.range_and_conditions(&MirrorStep::Whole);
+        Ok(match (lookup.mirror_request.form(), role) {
             (StorageForm::Document(_), RecordRole::Own(own)) => {
-                visit.own_page(records).await?.map(|page| own.send_page(page))
+                pages.own_page(records).await?.map(|page| own.send_page(page))
             }
             (StorageForm::Document(_), RecordRole::Substitute(_)) => {
-                visit.recorded_page(records).await
+                pages.recorded_page(records).await
             }
             (_, RecordRole::Own(own)) => {
                 self.own_file(place, headers).await?.map(|file| own.send_file(file, place))
@@ -47,7 +48,7 @@ impl RecordedPackage<'_> {
         place: &UpstreamLocation,
         headers: HeaderMap,
     ) -> Result<Option<ProxyResponse>, OriginError> {
-        let Self { visit, records, .. } = *self;
+        let Self { pages, records, .. } = *self;
         // Spelling out the paths of thousands of nightly builds would slow down each download.
         let name = percent_decode_str(place.path.rsplit('/').next().unwrap_or_default())
             .decode_utf8_lossy();
@@ -58,7 +59,8 @@ impl RecordedPackage<'_> {
             return Ok(None);
         };
         let path = records.locate(&record.path_of(file)).ok_or(OriginError::OwnName)?;
-        let stored = records.public_file(&path, visit.client_request.method.clone(), headers).await;
+        let stored =
+            records.public_file(&path, pages.lookup.client_request.method.clone(), headers).await;
         // A tarball of the service has the same key, and may have the same length and no digest. An import always stores the digest.
         let stored = stored.filter(|stored| {
             let digest = parse_header::<Digest>(stored.head.headers(), &DIGEST_HEADER);

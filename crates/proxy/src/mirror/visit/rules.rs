@@ -19,24 +19,39 @@ use straightway_mirrors::{
 };
 
 use self::dates::copy_of;
-use super::locate;
+use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::fields::forbid_storing;
-use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::hot::basis::ResponseDependencies;
 use crate::mirror::local::refuse;
+use crate::mirror::lookup::locate;
+use crate::mirror::made_pages::FilteredPages;
+use crate::mirror::own_names::OwnNames;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::response::{as_client, local_response};
-use crate::mirror::service::MirrorService;
+use crate::mirror::server::{ServerHandle, Stage};
 use crate::mirror::steps::{MirrorResult, StepSource};
+use crate::mirror::versions::PackageIndexes;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::{LocatedResource, MirrorRouting, PackageRules, spelling};
 
+/// Judges versions for all routes, and remembers the results.
+#[derive(Debug)]
+pub(in crate::mirror) struct VersionRules {
+    indexes: Arc<PackageIndexes>,
+    own_names: OwnNames,
+    server: ServerHandle,
+    filtered: FilteredPages,
+    /// The versions and files that `min_age` allows, so that a hit reads no page.
+    old_enough: BoundedTable<(), 65_536>,
+}
+
 /// A request for a package of which the rules may refuse versions.
-struct RuledVisit<'a> {
-    mirrors: &'a Arc<MirrorService>,
+struct RuledRequest<'a> {
+    state: &'a VersionRules,
     client: &'a Arc<ProxyRequest>,
     preset: &'static dyn Preset,
     kind: &'static dyn PackageKind,
@@ -47,10 +62,24 @@ struct RuledVisit<'a> {
     rules: PackageRules<'a>,
 }
 
-impl MirrorService {
-    /// Like [`Self::serve_unfiltered`], at a route that [filters versions](crate::Route::filters_versions).
+impl VersionRules {
+    pub(in crate::mirror) fn new(
+        indexes: Arc<PackageIndexes>,
+        own_names: OwnNames,
+        server: ServerHandle,
+    ) -> Self {
+        Self {
+            indexes,
+            own_names,
+            server,
+            filtered: FilteredPages::new(),
+            old_enough: BoundedTable::default(),
+        }
+    }
+
+    /// Answers a request at a route that [filters versions](crate::Route::filters_versions).
     pub(super) fn serve_filtered<'a>(
-        self: &'a Arc<Self>,
+        &'a self,
         client: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         source: StepSource,
@@ -66,39 +95,40 @@ impl MirrorService {
             if matches!(routing, MirrorRouting::Forwarded)
                 && let Some(message) =
                     client.route.refusal_of_unjudged(&client.original.path_and_query)
-                && !self.is_about_own_name(client).await
+                && !self.own_names.is_about_own_name(client).await
             {
                 return refuse(client, &message);
             }
             // `npm dist-tag add` changes nothing if the tag seems to be set already.
             let is_reader = !client.headers.contains_key(AUTHORIZATION);
             let subject = preset.subject(&place);
-            let visit =
-                subject.as_ref().and_then(|it| RuledVisit::new(self, client, &source, &place, it));
-            match (visit, routing) {
-                (Some(visit), MirrorRouting::Cached(located)) => visit.answer(&located).await,
-                (Some(visit), MirrorRouting::Forwarded)
-                    if visit.role(false).lists_tags && is_reader =>
+            let ruled = subject
+                .as_ref()
+                .and_then(|it| RuledRequest::new(self, client, &source, &place, it));
+            match (ruled, routing) {
+                (Some(ruled), MirrorRouting::Cached(located)) => ruled.answer(&located).await,
+                (Some(ruled), MirrorRouting::Forwarded)
+                    if ruled.role(false).lists_tags && is_reader =>
                 {
-                    visit.answer_tags().await
+                    ruled.answer_tags().await
                 }
-                _ => self.serve_unfiltered(client, preset, source.clone()).await,
+                _ => self.server.serve_from(Stage::Routing(source.clone()), client, preset).await,
             }
         })
     }
 
     /// Whether `min_age` lets the node fetch the file at `place` ahead of a client. This also fetches its date.
     pub(in crate::mirror) async fn is_old_enough(
-        self: &Arc<Self>,
+        &self,
         request: &Arc<ProxyRequest>,
         place: &UpstreamLocation,
     ) -> bool {
         let preset = request.preset().filter(|_| request.route.filters_versions());
         let Some(subject) = preset.and_then(|preset| preset.subject(place)) else { return true };
-        match RuledVisit::new(self, request, &StepSource::Cache, place, &subject) {
-            Some(visit) => {
-                let entry = visit.role(false).entry;
-                visit
+        match RuledRequest::new(self, request, &StepSource::Cache, place, &subject) {
+            Some(ruled) => {
+                let entry = ruled.role(false).entry;
+                ruled
                     .refusal_of(subject.version.as_deref(), entry.as_deref())
                     .boxed()
                     .await
@@ -109,10 +139,10 @@ impl MirrorService {
     }
 }
 
-impl<'a> RuledVisit<'a> {
+impl<'a> RuledRequest<'a> {
     /// Returns `None` if no rule concerns the package's versions.
     fn new(
-        mirrors: &'a Arc<MirrorService>,
+        state: &'a VersionRules,
         client: &'a Arc<ProxyRequest>,
         source: &'a StepSource,
         place: &'a UpstreamLocation,
@@ -122,7 +152,7 @@ impl<'a> RuledVisit<'a> {
         let kind = preset.family().package()?;
         let releases = kind.release_rules()?;
         let rules = client.route.rules_of(&subject.repository).filter(PackageRules::may_refuse)?;
-        Some(Self { mirrors, client, preset, kind, releases, source, place, subject, rules })
+        Some(Self { state, client, preset, kind, releases, source, place, subject, rules })
     }
 
     async fn answer(&self, located: &LocatedResource) -> MirrorResult {
@@ -175,8 +205,12 @@ impl<'a> RuledVisit<'a> {
             let version =
                 list.tagged(tag).filter(|it| it.starts_with(|c: char| c.is_ascii_digit()));
             let request = version.and(self.request_for(&path, ""))?;
-            let mut response =
-                self.mirrors.serve(&request, self.preset, StepSource::Cache).await.ok()?;
+            let mut response = self
+                .state
+                .server
+                .serve_from(Stage::Rules(StepSource::Cache), &request, self.preset)
+                .await
+                .ok()?;
             ResponseDependencies::prevent_reuse(&mut response);
             response.head.status().is_success().then_some(response)
         };
@@ -204,7 +238,11 @@ impl<'a> RuledVisit<'a> {
     async fn filtered_list(&self) -> Result<Arc<ReleaseTable>, Box<MirrorResult>> {
         let request = self.request_for(&self.package_path(), "");
         let request = request.ok_or_else(|| Box::new(Err(ProxyError::NotStored)))?;
-        let page = self.mirrors.serve(&request, self.preset, StepSource::Cache).await;
+        let page = self
+            .state
+            .server
+            .serve_from(Stage::Rules(StepSource::Cache), &request, self.preset)
+            .await;
         self.read_list(self.client, page).await
     }
 
@@ -218,7 +256,10 @@ impl<'a> RuledVisit<'a> {
     }
 
     fn unfiltered<'b>(&'b self, request: &'b Arc<ProxyRequest>) -> BoxFuture<'b, MirrorResult> {
-        self.mirrors.serve_unfiltered(request, self.preset, self.source.clone()).boxed()
+        self.state
+            .server
+            .serve_from(Stage::Routing(self.source.clone()), request, self.preset)
+            .boxed()
     }
 
     fn is_dry_run(&self) -> bool {
@@ -227,13 +268,12 @@ impl<'a> RuledVisit<'a> {
 
     /// Reads what is stored for the client.
     fn reader(&self) -> MirrorReader<'a> {
-        MirrorReader {
-            mirrors: self.mirrors,
-            client_request: self.client,
-            host: None,
-            credentials: self.client.headers.get(AUTHORIZATION),
-            source: &StepSource::Cache,
-        }
+        MirrorReader::at_origin(
+            &self.state.indexes.entries,
+            self.client,
+            self.client.headers.get(AUTHORIZATION),
+            &StepSource::Cache,
+        )
     }
 
     /// The entries that `min_age` spares, because an operator has chosen them. An own version is an imported one.

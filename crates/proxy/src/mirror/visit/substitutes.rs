@@ -2,38 +2,35 @@
 //! same list.
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, poll_immediate};
 use http::header::USER_AGENT;
 use http::{HeaderMap, StatusCode};
-use straightway_caching::ResponseDirectives;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{Family, FreshnessClass, HubRequest, StorageForm};
 
-use super::known::{GeneratedFromList, to_stale_response};
+use super::known::ModelFallbacks;
 use super::own_responses::RecordRole;
+use super::pages::{PackagePages, PageCaches};
 use super::recorded_image::RecordedImage;
 use super::recorded_package::RecordedPackage;
-use super::{MirrorHandler, SILENT_ORIGIN_TIMEOUT, indicates_outage};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::hot::basis::ResponseDependencies;
+use crate::mirror::hub_reader::Hub;
+use crate::mirror::lookup::{
+    ResourceLookup, SUBSTITUTE_DELAY, indicates_outage, is_valid_for_all_clients,
+};
 use crate::mirror::recorded::RecordReader;
-use crate::mirror::response::local_response;
+use crate::mirror::response::{GeneratedFromList, local_response};
 use crate::mirror::steps::{MirrorResult, StepSource};
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
 use crate::reason::Reason;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::{OriginError, StatusClass};
-
-/// How long to wait for an unresponsive service before trying fallbacks. Longer than [`SILENT_ORIGIN_TIMEOUT`], so that a stale response
-/// for the requested URL takes priority.
-pub(in crate::mirror) const SUBSTITUTE_DELAY: Duration =
-    SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
 /// stale response.
@@ -89,10 +86,25 @@ enum SubstituteReason {
     PackagePage(HeaderMap),
 }
 
-impl MirrorHandler<'_> {
+/// Answers one client's request for a resource, from the cache's entries or else from the fallbacks of its family.
+pub(super) struct Substitutes<'a> {
+    pub(super) lookup: &'a ResourceLookup<'a>,
+    pub(super) hub: &'a Hub,
+    pub(super) page_caches: &'a PageCaches,
+}
+
+impl<'a> Substitutes<'a> {
+    fn model(&self) -> ModelFallbacks<'a> {
+        ModelFallbacks { lookup: self.lookup, hub: self.hub }
+    }
+
+    fn pages(&self) -> PackagePages<'a> {
+        PackagePages { lookup: self.lookup, caches: self.page_caches }
+    }
+
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> MirrorResult {
-        let mut response_future = pin!(self.resolve_and_send());
+        let mut response_future = pin!(self.lookup.resolve_and_send());
         // Poll once first, so that a cache hit avoids the cost of the timer and the boxed fallback future.
         match poll_immediate(response_future.as_mut()).await {
             Some(Ok(response))
@@ -110,10 +122,11 @@ impl MirrorHandler<'_> {
     /// offline, or an index page may omit versions that the node protects from eviction.
     fn may_differ_from_service(&self) -> bool {
         let has_records =
-            || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
-        self.mirror_request.class() == FreshnessClass::Revalidate
-            && (self.client_request.is_offline()
+            || self.lookup.entries.cache.record_source().is_some_and(|source| source.has_records());
+        self.lookup.mirror_request.class() == FreshnessClass::Revalidate
+            && (self.lookup.client_request.is_offline()
                 || self
+                    .lookup
                     .client_request
                     .family()
                     .and_then(|family| family.package()?.stored_kind())
@@ -145,9 +158,9 @@ impl MirrorHandler<'_> {
         if self.may_differ_from_service()
             && let Ok(response) = &result
             && let outcome = (response.result.served, response.result.reason)
-            && self.note_withdrawals(&response.head, outcome).boxed().await
+            && self.pages().note_withdrawals(&response.head, outcome).boxed().await
         {
-            result = self.resolve_and_send().boxed().await;
+            result = self.lookup.resolve_and_send().boxed().await;
         }
         for shortfall in self.substitute_reasons(&result) {
             if let Some(mut response) = self.find_substitute(&shortfall).await {
@@ -161,16 +174,17 @@ impl MirrorHandler<'_> {
                 shortfall,
                 SubstituteReason::Withdrawn(StatusCode::NOT_FOUND | StatusCode::GONE)
             ) && self
-                .mirrors
+                .lookup
+                .entries
                 .bodies
                 .members()
                 .is_some_and(|members| !members.is_surely_current() && members.lacks_majority())
-                && self.mirrors.store.is_kept_anywhere(self.mirror_request.key())
+                && self.lookup.entries.store.is_kept_anywhere(self.lookup.mirror_request.key())
             {
                 return Err(ProxyError::NoMajority);
             }
             // Do not reuse this response, because the next request may find a fallback.
-            if !matches!(&shortfall, SubstituteReason::PackagePage(headers) if self.lists_kept_files(headers).await)
+            if !matches!(&shortfall, SubstituteReason::PackagePage(headers) if self.pages().lists_kept_files(headers).await)
                 && let Ok(response) = &mut result
             {
                 ResponseDependencies::prevent_reuse(response);
@@ -190,7 +204,7 @@ impl MirrorHandler<'_> {
         };
         let status = response.head.status();
         let headers = response.head.headers();
-        let is_offline = self.client_request.is_offline();
+        let is_offline = self.lookup.client_request.is_offline();
         let shortfall = match () {
             // Skip the fallbacks if the node generated this error itself. It would refuse a fallback too, after the same wait.
             () if status.is_server_error() && response.result.reason == Some(Reason::OwnAnswer) => {
@@ -198,7 +212,8 @@ impl MirrorHandler<'_> {
             }
             () if status == StatusCode::NOT_ACCEPTABLE => Some(SubstituteReason::NotAcceptable),
             () if is_refusal(result)
-                && (self.mirror_request.credentials.is_some() || !indicates_outage(response)) =>
+                && (self.lookup.mirror_request.credentials.is_some()
+                    || !indicates_outage(response)) =>
             {
                 Some(SubstituteReason::Refused)
             }
@@ -216,8 +231,8 @@ impl MirrorHandler<'_> {
         // It is not a withdrawal if the hub still serves the repository and only reports that the file does not exist.
         let is_withdrawn = status.is_client_error()
             && !HubRequest::is_absent(status, headers)
-            && self.mirrors.store.has_keeps()
-            && is_withdrawal(&self.request(self.first_steps().0, None), status);
+            && self.lookup.entries.store.has_keeps()
+            && is_withdrawal(&self.lookup.request(self.lookup.first_steps().0, None), status);
         is_withdrawn
             .then_some(SubstituteReason::Withdrawn(status))
             .into_iter()
@@ -256,8 +271,8 @@ impl MirrorHandler<'_> {
     /// Whether `response` describes a file from a list alone, for a client that is a node. That would take it for its own client's right to
     /// read the file, but a gated model shows its list to all.
     fn would_grant_at_office(&self, response: &ProxyResponse) -> bool {
-        let agent = self.client_request.headers.get(USER_AGENT);
-        self.mirror_request.form() == StorageForm::Blob
+        let agent = self.lookup.client_request.headers.get(USER_AGENT);
+        self.lookup.mirror_request.form() == StorageForm::Blob
             && response.head.status().is_success()
             && response.head.extensions().get::<GeneratedFromList>().is_some()
             && agent.is_some_and(|agent| agent.as_bytes().starts_with(b"straightway/"))
@@ -270,7 +285,8 @@ impl MirrorHandler<'_> {
         shortfall: &'b SubstituteReason,
     ) -> Option<BoxFuture<'b, Option<ProxyResponse>>> {
         use SubstituteReason::{NotAcceptable, Outage, PackagePage, Refused, Stale, Withdrawn};
-        let mark = |fallback: Option<_>| fallback.map(|response| self.mark_as_substitute(response));
+        let mark =
+            |fallback: Option<_>| fallback.map(|response| self.lookup.mark_as_substitute(response));
         Some(match (substitute, shortfall) {
             (Substitute::Record, Outage | Withdrawn(_)) => {
                 self.answer_from_records(None).map(mark).boxed()
@@ -279,19 +295,23 @@ impl MirrorHandler<'_> {
                 .answer_from_records(Some(last_headers).filter(|_| status.as_u16() < 400))
                 .map(mark)
                 .boxed(),
-            (Substitute::Record, PackagePage(headers)) => self.with_kept_versions(headers).boxed(),
+            (Substitute::Record, PackagePage(headers)) => {
+                async { self.pages().with_kept_versions(headers).await }.boxed()
+            }
             (Substitute::OtherRevision, Outage | Withdrawn(_)) => {
-                self.answer_from_known_files().map(mark).boxed()
+                async { self.model().answer_from_known_files().await }.map(mark).boxed()
             }
             (Substitute::OtherRevision, Stale(_, last_headers)) => {
-                self.file_in_newer_commit(last_headers).map(mark).boxed()
+                async { self.model().file_in_newer_commit(last_headers).await }.map(mark).boxed()
             }
             (Substitute::OtherFormat, Outage | Withdrawn(_)) => self
+                .lookup
                 .stored_elsewhere()
-                .map(|stored| stored.filter(|response| !self.lacks_dates(response)))
+                .map(|stored| stored.filter(|response| !self.lookup.lacks_dates(response)))
                 .map(mark)
                 .boxed(),
             (Substitute::OtherFormat, NotAcceptable) => self
+                .lookup
                 .run_in_other_format()
                 .map(|result| {
                     result.ok_or_log("a document cannot be fetched in its other format")?
@@ -302,14 +322,16 @@ impl MirrorHandler<'_> {
                 .answer_anonymously()
                 .map(|result| result.ok_or_log("an anonymous request has failed")?)
                 .boxed(),
-            (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
-            (Substitute::Alias, Outage) => {
-                async { self.reader().redirect_of_alias(&self.hub_request()?).await }.boxed()
+            (Substitute::Alternative, Outage) => self.lookup.refer_to_alternative().boxed(),
+            (Substitute::Alias, Outage) => async {
+                self.model().reader().redirect_of_alias(&self.model().hub_request()?).await
             }
-            (Substitute::NoRepository, Outage) => {
-                async { self.reader().not_found_if_entry(&self.hub_request()?).await }.boxed()
+            .boxed(),
+            (Substitute::NoRepository, Outage) => async {
+                self.model().reader().not_found_if_entry(&self.model().hub_request()?).await
             }
-            (Substitute::Absent, Outage) if self.client_request.is_offline() => {
+            .boxed(),
+            (Substitute::Absent, Outage) if self.lookup.client_request.is_offline() => {
                 async { self.not_found_if_absent(&OriginError::Offline.to_string()).await }.boxed()
             }
             (Substitute::Absent, Outage) => self.not_found_if_unsigned().boxed(),
@@ -320,22 +342,18 @@ impl MirrorHandler<'_> {
     /// Builds a response from the artifact records. `last_headers` holds the headers of the service's last non-error response. Returns
     /// `None` if the records cannot answer the request, or would only repeat that last response.
     async fn answer_from_records(&self, last_headers: Option<&HeaderMap>) -> Option<ProxyResponse> {
-        let located = &self.mirror_request.located;
-        let records = RecordReader::load(self.reader(), &located.place).await?;
+        let located = &self.lookup.mirror_request.located;
+        let records = RecordReader::load(self.lookup.reader(), &located.place).await?;
         let role = RecordRole::Substitute(last_headers);
         match records.kind.family() {
             Family::Hub if records.all().is_empty() => None,
-            Family::Hub if last_headers.is_none() && self.hub_request().is_none() => {
-                let rest = self.reader().rest_of_list(&self.node_path()).boxed().await?;
-                Some(to_stale_response(self.client_request, rest))
-            }
-            Family::Hub => self.recorded_model(last_headers).boxed().await,
-            Family::Image => RecordedImage { visit: self, records: &records, role }
+            Family::Hub => self.model().answer_from_records(last_headers).await,
+            Family::Image => RecordedImage { lookup: self.lookup, records: &records, role }
                 .answer()
                 .boxed()
                 .await
                 .ok()?,
-            Family::Package(_) => RecordedPackage { visit: self, records: &records, role }
+            Family::Package(_) => RecordedPackage { pages: self.pages(), records: &records, role }
                 .answer()
                 .boxed()
                 .await
@@ -345,35 +363,36 @@ impl MirrorHandler<'_> {
 
     async fn stored_for_anonymous(&self) -> Option<ProxyResponse> {
         let whole_request = self
+            .lookup
             .first_steps()
             .1
             .filter(|mirror_request| matches!(mirror_request.step, MirrorStep::Whole));
-        Some(self.find_last_good(None, whole_request.as_ref()).await?.1)
+        Some(self.lookup.find_last_good(None, whole_request.as_ref()).await?.1)
     }
 
     async fn answer_anonymously(&self) -> Result<Option<ProxyResponse>, ProxyError> {
-        if self.mirror_request.credentials.is_none() {
+        if self.lookup.mirror_request.credentials.is_none() {
             return Ok(None);
         }
         let mirror_request = MirrorRequest {
             credentials: None,
             index_entry: Arc::default(),
-            ..self.mirror_request.clone()
+            ..self.lookup.mirror_request.clone()
         };
-        let anonymous_visit =
-            MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-        let response = anonymous_visit.answer().await?;
+        let anonymous_lookup =
+            ResourceLookup { mirror_request, source: self.lookup.source.clone(), ..*self.lookup };
+        let response = Substitutes { lookup: &anonymous_lookup, ..*self }.answer().await?;
         Ok(is_valid_for_all_clients(&response).then_some(response))
     }
 
     /// Returns a 404 for a package page or image signature that is known not to be cached. A 404 for a package page makes the client try
     /// its next package index, so use this for package pages only with `--offline`.
     async fn not_found_if_absent(&self, message: &str) -> Option<ProxyResponse> {
-        let located = &self.mirror_request.located;
-        let preset = self.client_request.preset()?;
-        let records = RecordReader::load(self.reader(), &located.place).await?;
+        let located = &self.lookup.mirror_request.located;
+        let preset = self.lookup.client_request.preset()?;
+        let records = RecordReader::load(self.lookup.reader(), &located.place).await?;
         let name = &records.name.repository;
-        let bodies = &self.mirrors.bodies;
+        let bodies = &self.lookup.entries.bodies;
         let members = bodies.members();
         let is_probe = if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag)
         {
@@ -389,20 +408,23 @@ impl MirrorHandler<'_> {
             |members: &Peers| members.is_surely_current() || members.serves_without_majority();
         let is_view_current = !bodies.store.is_stalled() && members.is_none_or(may_serve);
         let response = preset.absence(&located.place.path, message);
-        (is_probe && is_view_current && !bodies.store.is_kept_anywhere(&located.target.key))
-            .then(|| local_response(self.client_request, preset, response, Reason::OwnAnswer))
+        (is_probe && is_view_current && !bodies.store.is_kept_anywhere(&located.target.key)).then(
+            || local_response(self.lookup.client_request, preset, response, Reason::OwnAnswer),
+        )
     }
 
     /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. The registry's own 404 is neither
     /// kept nor replicated. A single node does this only for a kept image.
     async fn not_found_if_unsigned(&self) -> Option<ProxyResponse> {
-        let records = RecordReader::load(self.reader(), &self.mirror_request.located.place).await?;
+        let records =
+            RecordReader::load(self.lookup.reader(), &self.lookup.mirror_request.located.place)
+                .await?;
         let tag = records.name.version.as_ref()?;
         let all_records = records.all();
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
         let is_recorded = all_records
             .iter()
-            .filter(|record| record.is_kept || self.mirrors.members().is_some())
+            .filter(|record| record.is_kept || self.lookup.entries.members().is_some())
             .flat_map(|record| &record.artifact.files)
             .any(|file| file.name == manifest);
         if !is_recorded || all_records.iter().any(|record| record.tags.contains_key(tag)) {
@@ -414,9 +436,15 @@ impl MirrorHandler<'_> {
 
     /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction).
     async fn is_kept(&self) -> bool {
-        match self.hub_request().or_else(|| self.reader().list_of_page(&self.node_path())) {
-            _ if self.mirrors.store.is_kept_anywhere(self.mirror_request.key()) => true,
-            Some(hub_request) => self.reader().is_kept_commit(&hub_request).await,
+        match self
+            .model()
+            .hub_request()
+            .or_else(|| self.model().reader().list_of_page(&self.lookup.node_path()))
+        {
+            _ if self.lookup.entries.store.is_kept_anywhere(self.lookup.mirror_request.key()) => {
+                true
+            }
+            Some(hub_request) => self.model().reader().is_kept_commit(&hub_request).await,
             None => false,
         }
     }
@@ -429,10 +457,13 @@ impl MirrorHandler<'_> {
         }
         // Do not answer a file request from the file list alone, because a gated model shows its list to clients that may not read its
         // files.
-        let is_file = !matches!(self.mirror_request.form(), StorageForm::Document(_));
+        let is_file = !matches!(self.lookup.mirror_request.form(), StorageForm::Document(_));
         let may_serve = !is_file || response.head.extensions().get::<GeneratedFromList>().is_none();
-        if may_serve && !matches!(self.source, StepSource::DryRun(_)) {
-            self.mirrors.cache.warn_withdrawn(&self.request(self.first_steps().0, None), status);
+        if may_serve && !matches!(self.lookup.source, StepSource::DryRun(_)) {
+            self.lookup
+                .entries
+                .cache
+                .warn_withdrawn(&self.lookup.request(self.lookup.first_steps().0, None), status);
         }
         may_serve
     }
@@ -440,11 +471,11 @@ impl MirrorHandler<'_> {
     /// Removes the cache entry that maps the file's URL to its stored body for anonymous clients. Called after the service has refused the
     /// file, so that the node does not serve the file during the next outage.
     async fn remove_name_entry(&self) {
-        let is_anonymous_file = self.mirror_request.form() == StorageForm::File
-            && self.mirror_request.credentials.is_none();
-        if is_anonymous_file && !matches!(self.source, StepSource::DryRun(_)) {
-            let name_request = self.request(MirrorStep::Name, None);
-            let store = &self.mirrors.store;
+        let is_anonymous_file = self.lookup.mirror_request.form() == StorageForm::File
+            && self.lookup.mirror_request.credentials.is_none();
+        if is_anonymous_file && !matches!(self.lookup.source, StepSource::DryRun(_)) {
+            let name_request = self.lookup.request(MirrorStep::Name, None);
+            let store = &self.lookup.entries.store;
             if !store.is_kept_anywhere(name_request.key()) {
                 store.remove(name_request.key()).await;
             }
@@ -453,23 +484,11 @@ impl MirrorHandler<'_> {
 
     /// Continues the request in the background, so that responses from a consistently slow service still get cached.
     fn continue_in_background(&self) {
-        let cache = self.mirrors.cache.clone();
-        let request = self.request(self.first_steps().0, None);
-        let response_future = self.source.clone().read_entry(cache, request);
-        self.mirrors.background.spawn(async move { drop(response_future.await) });
+        let cache = self.lookup.entries.cache.clone();
+        let request = self.lookup.request(self.lookup.first_steps().0, None);
+        let response_future = self.lookup.source.clone().read_entry(cache, request);
+        self.lookup.entries.background.spawn(async move { drop(response_future.await) });
     }
-}
-
-/// Whether an anonymous response may also be served to a client with credentials.
-///
-/// An ordinary 404 is not shared, because it can hide a private package, and the client would then install a public package of the same
-/// name. A `no-store` response is not shared either, because it can be a login page.
-pub(super) fn is_valid_for_all_clients(response: &ProxyResponse) -> bool {
-    let status = response.head.status();
-    let headers = response.head.headers();
-    let is_about_content = matches!(status.as_u16(), ..400 | 412 | 416);
-    is_about_content && !ResponseDirectives::of(headers, &[]).no_store
-        || HubRequest::is_absent(status, headers)
 }
 
 fn is_refusal(result: &MirrorResult) -> bool {

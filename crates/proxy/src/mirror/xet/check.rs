@@ -28,8 +28,8 @@ use crate::boxed;
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::keys::hash;
-use crate::mirror::service::MirrorService;
 use crate::origin::error::MemberError;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
@@ -112,10 +112,10 @@ impl XetFileVerifier {
     pub(super) fn new(
         file_id: String,
         layout: XetTermLayout,
-        mirrors: &MirrorService,
+        entries: &MirrorEntries,
         lost_ms: u64,
     ) -> Self {
-        let state_files = mirrors.store.xet_state_files.as_ref();
+        let state_files = entries.store.xet_state_files.as_ref();
         let content =
             state_files.and_then(|state_files| state_files.take(&saved_name(&file_id, layout)));
         let saved: SavedChecksumList = content
@@ -136,8 +136,8 @@ impl XetFileVerifier {
             file_id,
             layout,
             state_files: state_files.cloned(),
-            background: mirrors.background.clone(),
-            origins: mirrors.origins.clone(),
+            background: entries.background.clone(),
+            origins: entries.origins.clone(),
             state: watch::Sender::new(state),
             reread_permit: Arc::new(Semaphore::new(1)),
         }

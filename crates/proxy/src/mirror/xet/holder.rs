@@ -13,8 +13,8 @@ use crate::error::ProxyError;
 use crate::extent::content_range_of;
 use crate::mirror::fields::is_outage;
 use crate::mirror::keys::select_headers;
-use crate::mirror::lists::read_to_vec;
-use crate::mirror::service::MirrorService;
+use crate::mirror::reader::read_to_vec;
+use crate::mirror::server::{ServerHandle, Stage};
 use crate::mirror::steps::StepSource;
 use crate::ranges::range_header;
 use crate::reason::Reason;
@@ -54,7 +54,7 @@ impl From<ProxyError> for XetError {
 
 /// Makes mirror requests with the credentials embedded in a client's Xet token.
 pub(super) struct XetMirrorClient<'a> {
-    pub(super) mirrors: &'a Arc<MirrorService>,
+    pub(super) server: &'a ServerHandle,
     pub(super) request: &'a ProxyRequest,
     pub(super) login: TicketCredentials,
 }
@@ -164,7 +164,9 @@ impl XetMirrorClient<'_> {
             let client = client.clone();
             let request = ProxyRequest::new(route.clone(), host, method, uri, headers, client);
             Ok::<_, XetError>(
-                self.mirrors.serve(&Arc::new(request), preset, StepSource::Cache).await?,
+                self.server
+                    .serve_from(Stage::Rules(StepSource::Cache), &Arc::new(request), preset)
+                    .await?,
             )
         };
         let mut response = get(format!("{}{target}", route.settings.path).parse().ok()).await?;

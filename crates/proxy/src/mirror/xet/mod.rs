@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   service --> ticket (seals the login and the file)
-//!      +------> holder --> MirrorService::serve: the head, a range for each term, the whole file for check
+//!      +------> holder --> ServerHandle: the head, a range for each term, the whole file for check
 //!      +------> term ----> check (compares each term with a verified read of the whole file) --> checksum_list (shared by the members)
 //!                           +----> saved (when the list is written, so that it outlasts a restart)
 //!                           +----> loss (whether a download may go on with a further list of terms)

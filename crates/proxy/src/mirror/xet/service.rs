@@ -25,8 +25,9 @@ use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
+use crate::mirror::entry_cache::MirrorEntries;
 use crate::mirror::keys::hash;
-use crate::mirror::service::MirrorService;
+use crate::mirror::server::ServerHandle;
 use crate::payloads::xet::XetLedgerCall;
 use crate::ranges::content_range;
 use crate::reason::Reason;
@@ -69,7 +70,8 @@ type XetResult = Result<ProxyResponse, XetError>;
 /// Serves Xet's download protocol for all mirrors of a hub.
 #[derive(Debug)]
 pub(crate) struct XetService {
-    mirrors: Arc<MirrorService>,
+    entries: Arc<MirrorEntries>,
+    server: ServerHandle,
     /// The checksum verification state of each file, keyed by route, `ETag` and length. The lock ensures that concurrent requests for a new
     /// file create only one entry.
     checks: Mutex<BoundedTable<Arc<XetFileVerifier>, MAX_VERIFIERS>>,
@@ -87,8 +89,13 @@ pub(crate) fn xet_request<'a>(
 }
 
 impl XetService {
-    pub(crate) fn new(mirrors: Arc<MirrorService>) -> Self {
-        Self { mirrors, checks: Mutex::default(), seen_files: Mutex::new(SeenFiles::new(now_ms())) }
+    pub(crate) fn new(entries: Arc<MirrorEntries>, server: ServerHandle) -> Self {
+        Self {
+            entries,
+            server,
+            checks: Mutex::default(),
+            seen_files: Mutex::new(SeenFiles::new(now_ms())),
+        }
     }
 
     /// Decrypts the Xet token in `request`, and returns the URI and `Authorization` header stored in the token. The node uses them for its
@@ -266,13 +273,13 @@ impl XetService {
         // later ranges would overtake it.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
         let open_file = || {
-            let mirrors = self.mirrors.clone();
+            let server = self.server.clone();
             let request = request.clone();
             let tag = tag.clone();
             let target = ticket.target.clone();
             let login = holder.login.clone();
             Box::pin(async move {
-                let holder = XetMirrorClient { mirrors: &mirrors, request: &request, login };
+                let holder = XetMirrorClient { server: &server, request: &request, login };
                 match holder.read(&target, &tag, None).await {
                     Ok(part) => return Some(part.body),
                     Err(XetError::Failed(error)) => {
@@ -316,7 +323,7 @@ impl XetService {
         let check = Arc::new(XetFileVerifier::new(
             key.0.clone(),
             layout,
-            &self.mirrors,
+            &self.entries,
             self.seen_files.lock().record_new_checksum_list(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
@@ -327,7 +334,7 @@ impl XetService {
     /// that joined another request's download gets an error without the cause, so the predicate also checks the node's record of recent
     /// mismatches.
     fn mismatch_detector(&self, etag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
-        let bodies = self.mirrors.bodies.clone();
+        let bodies = self.entries.bodies.clone();
         let digest = format!("sha256:{}", etag.trim_matches('"'));
         move |error| {
             matches!(error, ProxyError::Origin(error) if matches!(**error, OriginError::WrongDigest))
@@ -340,7 +347,7 @@ impl XetService {
         request: &'a ProxyRequest,
         login: TicketCredentials,
     ) -> XetMirrorClient<'a> {
-        XetMirrorClient { mirrors: &self.mirrors, request, login }
+        XetMirrorClient { server: &self.server, request, login }
     }
 
     /// Decrypts the Xet token from the request's `Authorization` header or URL. Returns `None` if it is missing or invalid.
@@ -367,7 +374,7 @@ impl XetService {
     /// Returns the encryption keys for a route's Xet tokens. The first key, derived from the cluster's oldest shared secret, encrypts new
     /// tokens. The others decrypt tokens issued before the members agreed on that secret.
     fn keys(&self, route: &Route) -> impl Iterator<Item = TicketKey> {
-        let secrets = self.mirrors.store.all_secrets();
+        let secrets = self.entries.store.all_secrets();
         let route = route_name(route);
         secrets.into_iter().filter_map(move |secret| TicketKey::new(secret, &route))
     }

@@ -4,7 +4,7 @@
 //! fail each download, or open the blob of another repository.
 use std::time::Duration;
 
-use http::header::{CONTENT_RANGE, ETAG};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_caching::ResponseDirectives;
@@ -13,16 +13,17 @@ use straightway_mirrors::{
 };
 use tokio::time::timeout;
 
-use super::MirrorFetch;
+use crate::mirror::fetch_error::IndexReadError;
 use crate::mirror::fields;
 use crate::mirror::hub_documents::OnMissingPage;
+use crate::mirror::hub_reader::HubReader;
+use crate::mirror::list_table::{ListEnd, ListTable};
 use crate::mirror::permit::HubAccess;
-use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::file_len;
 use crate::mirror::send::SkippedRedirect;
-use crate::mirror::tables::{ListEnd, ListTable};
 use crate::request::mirrored::{
-    DIGEST_HEADER, MirrorStep, SharedBodyId, WITNESS_HEADER, parse_header, set_header,
+    DIGEST_HEADER, MirrorRequest, MirrorStep, SharedBodyId, WITNESS_HEADER, parse_header,
+    set_header,
 };
 use crate::upstream::FollowedResponse;
 
@@ -34,7 +35,7 @@ const SLOW_LIST_PAUSE: Duration = Duration::from_mins(1);
 const NO_WITNESS: HeaderValue = HeaderValue::from_static("unconfirmed");
 
 /// What a commit's list says about the digest in a file's headers.
-pub(super) enum ListVerdict {
+enum ListVerdict {
     /// The headers are right, or the hub has nothing else to say.
     Holds,
     /// The file has the digest of this entry instead.
@@ -43,16 +44,53 @@ pub(super) enum ListVerdict {
     Unconfirmed,
 }
 
-impl MirrorFetch<'_> {
+/// A request for an entry of a hub's file, whose digest the list may correct.
+pub(in crate::mirror) struct ListCheck<'a> {
+    pub(in crate::mirror) access: HubAccess<'a>,
+    pub(in crate::mirror) mirror_request: &'a MirrorRequest,
+}
+
+impl ListCheck<'_> {
+    /// Corrects the `stated` digest of a hub's file by its commit's list, and returns whether it stays unconfirmed. Fails with 409 if a
+    /// body's name entry is wrong.
+    pub(super) async fn apply_list(
+        &self,
+        followed: &FollowedResponse,
+        stated: &mut Option<Digest>,
+        stored_headers: &mut HeaderMap,
+    ) -> Result<bool, IndexReadError> {
+        let step = &self.mirror_request.step;
+        if let MirrorStep::Body(name) = step {
+            if self.refutes_name(followed, name).await {
+                return Err(IndexReadError::Status(StatusCode::CONFLICT));
+            }
+            return Ok(false);
+        }
+        let mut len = stored_headers.get("x-linked-size").cloned();
+        let verdict = self.consult_list(followed, stated.as_ref()).await;
+        if let ListVerdict::Overridden(file) = &verdict {
+            stated.clone_from(&file.digest);
+            len = Some(file.len.into());
+        }
+        // Only the hub's length tells such a file from an error page of its storage.
+        if matches!(step, MirrorStep::Name)
+            && stated.as_ref().is_some_and(|digest| !digest.is_verifiable())
+            && let Some(len) = len
+        {
+            stored_headers.insert(CONTENT_LENGTH, len);
+        }
+        Ok(matches!(verdict, ListVerdict::Unconfirmed))
+    }
+
     /// Compares the `stated` digest with the file's entry in its commit's list.
-    pub(super) async fn consult_list(
+    async fn consult_list(
         &self,
         followed: &FollowedResponse,
         stated: Option<&Digest>,
     ) -> ListVerdict {
         let mut hops = followed.first_server_headers().chain(followed.other_server_headers());
         let hub_hop = hops.find_map(|headers| Some((HubRequest::commit_of(headers)?, headers)));
-        let Some((hub_request, (commit, headers))) = self.hub_request.zip(hub_hop) else {
+        let Some((commit, headers)) = hub_hop else {
             return ListVerdict::Holds;
         };
         // Only large files are redirected to the hub's storage.
@@ -65,9 +103,9 @@ impl MirrorFetch<'_> {
         if !is_linked_file(headers) && !is_in_storage && !may_be_git_id {
             return ListVerdict::Holds;
         }
-        let reader = MirrorReader::for_step(self.mirrors, self.request, self.mirror_request);
-        let key = || (HubAccess { reader, request: hub_request }.fact_key(), commit);
-        let slow_lists = &self.mirrors.hub_facts.slow_lists;
+        let HubAccess { reader, request: hub_request } = self.access;
+        let key = || (self.access.fact_key(), commit);
+        let slow_lists = &reader.hub.facts.slow_lists;
         let may_fetch = !matches!(self.mirror_request.step, MirrorStep::Body(_))
             && slow_lists.get(key()).is_none_or(|((), age)| age >= SLOW_LIST_PAUSE);
         let search = Box::pin(search_list(reader, hub_request, commit, stated, may_fetch));
@@ -106,17 +144,13 @@ impl MirrorFetch<'_> {
         name.insert(WITNESS_HEADER, witness);
         // The next entry may find the list.
         if ResponseDirectives::of(name, &[]).immutable {
-            let policy = self.request.policy();
+            let policy = self.access.reader.client_request.policy();
             fields::set_lifetime(name, policy, StatusCode::OK, policy.default_lifetime);
         }
     }
 
     /// Whether the response for a body shows that its name entry has to be made again. That entry may be older than the stored list.
-    pub(super) async fn refutes_name(
-        &self,
-        followed: &FollowedResponse,
-        name: &SharedBodyId,
-    ) -> bool {
+    async fn refutes_name(&self, followed: &FollowedResponse, name: &SharedBodyId) -> bool {
         let headers = followed.response.headers();
         if name.digest.as_ref().is_some_and(|digest| !digest.is_verifiable()) {
             return name.len.zip(file_len(headers)).is_some_and(|(stated, sent)| stated != sent);
@@ -134,7 +168,7 @@ impl MirrorFetch<'_> {
 
 /// Looks for the requested file in a list that does not hide its digest.
 async fn search_list(
-    client: MirrorReader<'_>,
+    client: HubReader<'_>,
     hub_request: &HubRequest,
     commit: &str,
     stated: Option<&Digest>,

@@ -25,14 +25,15 @@ async fn read_any(seen: &str, skip: usize) -> Vec<u8> {
     let store = ResponseStore::new(builder.open().await.unwrap());
     let clients = vec![OriginClient::new(tls_config(&[], false).unwrap())];
     let bodies = BodyService::new(OriginService::new(clients, None), store.clone());
-    let mirrors = Arc::new(MirrorService::new(Arc::new(HttpCache::new(bodies))));
-    let holders = HolderClient::new(&mirrors);
+    let mirrors = MirrorService::new(Arc::new(HttpCache::new(bodies)));
+    let holders = HolderClient::new(&mirrors.entries);
 
     let preset = straightway_mirrors::find_preset("npm").unwrap();
     let route = RouteSettings::for_mirror(preset, vec!["http://app".parse().unwrap()]).unwrap();
     let routes = Arc::new(Routes::new(vec![route]));
     let operator = BundleOperator { host: "node".into(), ..BundleOperator::default() };
-    let site = TransferMirror::find((&mirrors, &routes), &operator, RecordKind::Npm, None).unwrap();
+    let site = TransferMirror::find((&mirrors.entries, &routes), &operator, RecordKind::Npm, None)
+        .unwrap();
     let request = || site.request("demo/-/demo-1.0.0.tgz", &EntrySelector::Any).unwrap();
     let prefix = format!("{}#body-", request().mirror_request.as_ref().unwrap().located.target.key);
 

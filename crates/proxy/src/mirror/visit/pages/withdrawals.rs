@@ -12,12 +12,13 @@ use straightway_mirrors::record::{RecordReason, StoredRecord};
 use straightway_mirrors::{ReleaseTable, StorageForm};
 use tokio::time::timeout;
 
+use super::PackagePages;
 use crate::logged::LoggedResult as _;
+use crate::mirror::index_tables::with_weight;
+use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::made_pages::{PageSource, SourceVersion};
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
-use crate::mirror::tables::with_weight;
-use crate::mirror::visit::MirrorHandler;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::records::WithdrawalChange;
@@ -36,28 +37,30 @@ struct Doubts {
     needs_public_page: bool,
 }
 
-impl MirrorHandler<'_> {
+impl PackagePages<'_> {
     /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was fetched again.
-    pub(in crate::mirror::visit) async fn note_withdrawals(
+    pub(in crate::mirror) async fn note_withdrawals(
         &self,
         head: &Response<()>,
         (served, reason): (ProxyCacheOutcome, Option<Reason>),
     ) -> bool {
-        if self.client_request.is_offline()
+        if self.lookup.client_request.is_offline()
             || is_from_backup(head)
-            || !matches!(self.source, StepSource::Cache)
-            || !matches!(self.mirror_request.form(), StorageForm::Document(_))
+            || !matches!(self.lookup.source, StepSource::Cache)
+            || !matches!(self.lookup.mirror_request.form(), StorageForm::Document(_))
         {
             return false;
         }
-        let place = &self.mirror_request.located.place;
-        let Some(records) = RecordReader::load(self.reader(), place).await else { return false };
+        let place = &self.lookup.mirror_request.located.place;
+        let Some(records) = RecordReader::load(self.lookup.reader(), place).await else {
+            return false;
+        };
         if records.name.version.is_some() || self.described_by_page(&records).is_empty() {
             return false;
         }
         let headers = head.headers();
         let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
-        let results = &self.mirrors.recent_results;
+        let results = self.caches;
         let listing = if self.is_gone(head, reason) {
             Some(Arc::new(ReleaseTable::gone()))
         } else if is_current_page(head, reason) {
@@ -68,10 +71,10 @@ impl MirrorHandler<'_> {
             };
             // `Date` cannot show a change within the same second, and a new page may not be stored yet.
             if reason.is_some() && !headers.contains_key(ETAG) {
-                self.mirrors.tables.releases.remove(self.page_key());
+                self.caches.tables.releases.remove(self.page_key());
                 read.boxed().await.map(|(listing, _)| Arc::new(listing))
             } else {
-                self.mirrors
+                self.caches
                     .tables
                     .releases
                     .find_or_make(self.page_key(), version, read.boxed())
@@ -91,10 +94,14 @@ impl MirrorHandler<'_> {
                 let mirror_request = MirrorRequest {
                     credentials: None,
                     index_entry: Arc::default(),
-                    ..self.mirror_request.clone()
+                    ..self.lookup.mirror_request.clone()
                 };
-                let visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-                visit.settle_doubts(&records).await;
+                let lookup = ResourceLookup {
+                    mirror_request,
+                    source: self.lookup.source.clone(),
+                    ..*self.lookup
+                };
+                PackagePages { lookup: &lookup, ..*self }.settle_doubts(&records).await;
             }
             // The service has just sent this very page, and a slow one could not confirm it in time.
             if matches!(served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Revalidated)
@@ -116,13 +123,14 @@ impl MirrorHandler<'_> {
 
     /// Reads a page of the requested package.
     pub(super) async fn table_of(&self, page: PageSource) -> Option<ReleaseTable> {
-        page.into_table(self.client_request.family()?, self.mirror_request.path()).await
+        page.into_table(self.lookup.client_request.family()?, self.lookup.mirror_request.path())
+            .await
     }
 
     /// Asks the service for the page, and has the ledger follow its answer.
     async fn settle_doubts(&self, records: &RecordReader<'_>) {
-        let path = self.node_path();
-        let reader = self.reader();
+        let path = self.lookup.node_path();
+        let reader = self.lookup.reader();
         let fetch = async {
             let failure = "a withdrawal cannot be confirmed";
             let response = reader.fetch(&path, MirrorStep::Whole).await.ok_or_log(failure)?;
@@ -136,7 +144,11 @@ impl MirrorHandler<'_> {
             // The cache does not revalidate a fresh page that has no validator.
             drop(response);
             let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-            self.source.bypass(&self.mirrors.cache, &Arc::new(request)).await.ok_or_log(failure)
+            self.lookup
+                .source
+                .bypass(&self.lookup.entries.cache, &Arc::new(request))
+                .await
+                .ok_or_log(failure)
         };
         let Ok(Some(response)) = timeout(CONFIRM_TIMEOUT, fetch).await else { return };
         if is_from_backup(&response.head) {
@@ -160,18 +172,18 @@ impl MirrorHandler<'_> {
     async fn follow(&self, records: &RecordReader<'_>, listing: &ReleaseTable) {
         let mut changes = self.doubts(records, listing).await.own;
         // A service may also answer 404 to a login that it has revoked.
-        if listing.is_gone && self.mirror_request.credentials.is_some() {
+        if listing.is_gone && self.lookup.mirror_request.credentials.is_some() {
             changes.clear();
         }
         if !changes.is_empty() {
-            let route = self.client_request.route.clone();
+            let route = self.lookup.client_request.route.clone();
             records.source.clone().note_withdrawals(route, changes).await;
         }
     }
 
     async fn doubts(&self, records: &RecordReader<'_>, listing: &ReleaseTable) -> Doubts {
-        let has_login = self.mirror_request.credentials.is_some();
-        let scope = self.client_request.route.key_scope();
+        let has_login = self.lookup.mirror_request.credentials.is_some();
+        let scope = self.lookup.client_request.route.key_scope();
         let mut doubts = Doubts::default();
         for StoredRecord { artifact, reason, .. } in self.described_by_page(records) {
             for file in &artifact.files {
@@ -211,7 +223,7 @@ impl MirrorHandler<'_> {
 
     /// The records of the service's versions that belong on the requested page.
     fn described_by_page<'r>(&self, records: &'r RecordReader<'_>) -> Vec<&'r StoredRecord> {
-        let place = &self.mirror_request.located.place;
+        let place = &self.lookup.mirror_request.located.place;
         let Some(page) = self.empty_page(records) else { return Vec::new() };
         let mut all = records.all();
         all.retain(|record| !record.artifact.is_own && page.lists(&record.artifact));
@@ -219,7 +231,7 @@ impl MirrorHandler<'_> {
         let is_own_page = all
             .first()
             .and_then(|record| records.kind.rules().list_path(&record.artifact))
-            .and_then(|path| self.reader().locate_anywhere(&path))
+            .and_then(|path| self.lookup.reader().locate_anywhere(&path))
             .is_some_and(|listed| {
                 let listed = &listed.located.place;
                 let decoded = percent_encoding::percent_decode_str;
@@ -236,7 +248,7 @@ impl MirrorHandler<'_> {
     fn is_gone(&self, head: &Response<()>, reason: Option<Reason>) -> bool {
         matches!(head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
             || reason == Some(Reason::OriginError)
-                && self.mirrors.cache.take_disappearance(&self.page_key())
+                && self.lookup.entries.cache.take_disappearance(&self.page_key())
     }
 }
 

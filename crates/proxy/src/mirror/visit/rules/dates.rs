@@ -8,18 +8,18 @@ use http::header::{
 use http::{HeaderValue, Method, StatusCode};
 use straightway_mirrors::ReleaseTable;
 
-use super::RuledVisit;
+use super::RuledRequest;
 use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
-use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::hot::basis::ResponseDependencies;
+use crate::mirror::index_tables::with_weight;
 use crate::mirror::keys::select_headers;
+use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::made_pages::PageSource;
 use crate::mirror::reader::{NodePath, internal_request};
 use crate::mirror::response::finish;
 use crate::mirror::steps::{MirrorResult, StepSource};
-use crate::mirror::tables::with_weight;
-use crate::mirror::visit::{MirrorHandler, locate};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -33,7 +33,7 @@ pub(super) enum PageVersion {
     Stored { time_ms: u64, len: u64 },
 }
 
-impl RuledVisit<'_> {
+impl RuledRequest<'_> {
     /// Builds the client's request for another `path` of the mirror.
     pub(super) fn request_for(&self, path: &str, accept: &str) -> Option<Arc<ProxyRequest>> {
         let target = format!("{}{path}", self.client.route.settings.path);
@@ -82,14 +82,14 @@ impl RuledVisit<'_> {
                 return Err(unknown_path());
             };
             located.set_listing(FileListing { rule, ..FileListing::default() });
-            let (visit, _) = MirrorHandler::new(
-                self.mirrors,
+            let (lookup, _) = ResourceLookup::new(
+                &self.state.indexes.entries,
                 &request,
                 self.preset,
                 *located,
                 StepSource::Cache,
             );
-            let page = visit.resolve_and_send().boxed().await;
+            let page = lookup.resolve_and_send().boxed().await;
             let is_latest = page.as_ref().is_ok_and(|page| {
                 page.result.served == ProxyCacheOutcome::Miss
                     && !page.head.headers().contains_key(AGE)
@@ -124,7 +124,7 @@ impl RuledVisit<'_> {
         };
         let list = match version {
             Some(version) => {
-                let lists = &self.mirrors.tables.releases;
+                let lists = &self.state.indexes.tables.releases;
                 lists.find_or_make(page_key(request), (version, content_type), read).boxed().await
             }
             None => read.await.map(|(list, _)| Arc::new(list)),

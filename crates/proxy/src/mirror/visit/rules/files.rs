@@ -6,14 +6,13 @@ use http::{HeaderMap, Method, StatusCode};
 use straightway_mirrors::ReleaseDate;
 use tokio::time::timeout;
 
-use super::RuledVisit;
-
+use super::RuledRequest;
 use crate::clock::now_ms;
 use crate::mirror::local::refuse;
+use crate::mirror::lookup::SILENT_ORIGIN_TIMEOUT;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::response::local_response;
 use crate::mirror::steps::MirrorResult;
-use crate::mirror::visit::SILENT_ORIGIN_TIMEOUT;
 use crate::reason::Reason;
 use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::route::Release;
@@ -21,7 +20,7 @@ use crate::route::Release;
 const UNLISTED_MESSAGE: &str =
     "the registry lists no such version for this client, so min_age has no date for it";
 
-impl RuledVisit<'_> {
+impl RuledRequest<'_> {
     /// Returns the answer that the client gets in place of the requested file, or of the document of `version`.
     pub(super) async fn refusal_of(
         &self,
@@ -35,13 +34,13 @@ impl RuledVisit<'_> {
         let entry = entry?;
         let route = &self.client.route;
         let key = (route.table_id, route.name(), &self.subject.repository, entry);
-        let old_enough = &self.mirrors.recent_results.old_enough;
+        let old_enough = &self.state.old_enough;
         if !self.rules.has_min_age() || old_enough.get(key).is_some() {
             return None;
         }
         let records = RecordReader::load(self.reader(), self.place).await;
         if self.spared_entries(records.as_ref()).contains(&entry)
-            || self.mirrors.is_about_own_name(self.client).await
+            || self.state.own_names.is_about_own_name(self.client).await
         {
             return None;
         }
@@ -116,7 +115,7 @@ impl RuledVisit<'_> {
             return vec![self.package_path()];
         }
         let served =
-            self.mirrors.index_versions.served_indexes(self.client, &self.subject.repository);
+            self.state.indexes.index_versions.served_indexes(self.client, &self.subject.repository);
         let route_path = &self.client.route.settings.path;
         let served = served.iter().filter_map(|index| index.page.target.strip_prefix(route_path));
         let mut paths: Vec<_> = served.map(str::to_owned).collect();

@@ -8,13 +8,13 @@ use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
 use straightway_mirrors::ReleaseTable;
 use straightway_mirrors::record::{PackagePage, PageEdits, PageMergeMode, PageWriter, RecordKind};
 
-use super::RuledVisit;
+use super::RuledRequest;
 use super::dates::{PageVersion, copy_of, page_key, unreadable, version_of};
 use super::files::is_absent;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::mirror::fields::is_pnpm;
-use crate::mirror::hot::{ResponseDependencies, RewrittenFromStore};
+use crate::mirror::hot::basis::{ResponseDependencies, RewrittenFromStore};
 use crate::mirror::keys::select_headers;
 use crate::mirror::local::refuse;
 use crate::mirror::made_pages::{FilterOutcome, FilteredPage, PageSource};
@@ -34,9 +34,9 @@ struct Refusals {
     expires_ms: u64,
 }
 
-impl RuledVisit<'_> {
+impl RuledRequest<'_> {
     /// Filters `response`, which is the page for the client in the form `accept`.
-    pub(super) async fn filter(
+    pub(crate) async fn filter(
         &self,
         mut response: ProxyResponse,
         accept: &'static str,
@@ -94,7 +94,7 @@ impl RuledVisit<'_> {
         let mut sorted_spared = Vec::from_iter(&spared);
         sorted_spared.sort_unstable();
         let inputs = (&version, self.client.route.table_id, sorted_spared);
-        let pages = &self.mirrors.recent_results.pages.filtered;
+        let pages = &self.state.filtered.pages;
         let key = || (page_key(self.client), is_pnpm(&self.client.headers));
         let started_ms = now_ms();
         loop {
@@ -167,8 +167,7 @@ impl RuledVisit<'_> {
         };
         let (kind, empty) = self.empty_page().ok_or_else(unreadable)?;
         let writer = PageWriter::new(kind, empty, edits);
-        let page =
-            self.mirrors.recent_results.pages.write(writer, source).await.ok_or_else(unreadable)?;
+        let page = self.state.filtered.write(writer, source).await.ok_or_else(unreadable)?;
         if page.has_signed_links() {
             expires_ms = expires_ms.min(now_ms() + UNDATED_LIFETIME_MS);
         }
@@ -190,7 +189,7 @@ impl RuledVisit<'_> {
         is_outage: bool,
     ) -> Result<Refusals, Box<MirrorResult>> {
         let now_ms = now_ms();
-        let is_own = self.mirrors.is_about_own_name(self.client).await;
+        let is_own = self.state.own_names.is_about_own_name(self.client).await;
         let mut entries = Vec::new();
         let mut undated = Vec::new();
         for name in list.names() {
