@@ -17,7 +17,7 @@ use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes};
 
-pub use crate::mirror::trial::TrialOutcome;
+pub use crate::mirror::kept::TrialOutcome;
 pub use crate::store::error::StoreError;
 pub use crate::store::kept::{Completeness, KEPT_ELSEWHERE_MARKER, StemSummary};
 pub use crate::store::key_secret::KeySecret;

@@ -45,15 +45,12 @@ pub use cache::hot::{HotBody, HotHit, url_hash};
 pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use changes::{ChangeCounter, ChangeSnapshot};
 pub use error::ProxyError;
-pub use mirror::commit_pins::{CommitPins, PinError};
-pub use mirror::document_reader::DocumentError;
-pub use mirror::for_buckets::StoredFileFilter;
-pub use mirror::hot::MirrorHit;
-pub use mirror::lfs::ReadOnlyClient;
-pub use mirror::own_uploads::UploadedNames;
-pub use mirror::page_spans::{PageSpan, PageSpanCache};
-pub use mirror::public_links::use_public_links;
-pub use mirror::transfer;
+pub use mirror::hub::{
+    CommitPins, DocumentError, PageSpan, PageSpanCache, PinError, StoredFileFilter,
+};
+pub use mirror::kept::{UploadedNames, transfer};
+pub use mirror::serve::{MirrorHit, use_public_links};
+pub use mirror::service_calls::ReadOnlyClient;
 pub use origin::hidden_failures::HIDDEN_FAILURE_HEADER;
 pub use origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 pub use origin::peers::MEMBER_AUTH_HEADER;

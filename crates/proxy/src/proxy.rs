@@ -28,23 +28,19 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestPrediction, check};
 use crate::logged::LoggedResult as _;
-use crate::mirror::audits::UNREADABLE_AUDIT_MESSAGE;
-use crate::mirror::commit_pins::CommitPins;
-use crate::mirror::document_reader::DocumentError;
-use crate::mirror::for_buckets::StoredFileFilter;
-use crate::mirror::hot::MirrorHit;
-use crate::mirror::lfs::ReadOnlyClient;
-use crate::mirror::local::{answer_without_origin, refuse};
-use crate::mirror::page_spans::PageSpanCache;
-use crate::mirror::pulls::PullTable;
-use crate::mirror::query::is_query;
-use crate::mirror::service::MirrorService;
-use crate::mirror::steps::StepSource;
-use crate::mirror::transfer::{
+use crate::mirror::entries::StepSource;
+use crate::mirror::hub::{
+    CommitPins, DocumentError, PageSpanCache, StoredFileFilter, XetService, xet_request,
+};
+use crate::mirror::kept::UNREADABLE_AUDIT_MESSAGE;
+use crate::mirror::kept::transfer::{
     BUNDLE_CALL_HEADER, BundleOperator, HolderClient, TransferError, TransferMirror,
     handle_member_call,
 };
-use crate::mirror::xet::service::{XetService, xet_request};
+use crate::mirror::pulls::PullTable;
+use crate::mirror::responses::{answer_without_origin, refuse};
+use crate::mirror::serve::{MirrorHit, MirrorService};
+use crate::mirror::service_calls::{ReadOnlyClient, is_query};
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;

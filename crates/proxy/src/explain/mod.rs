@@ -19,7 +19,7 @@ use crate::body::service::BodyService;
 use crate::cache::decision::LookupDecision;
 use crate::cache::lookup::LookupCandidate;
 use crate::logged::LoggedResult as _;
-use crate::mirror::service::MirrorService;
+use crate::mirror::serve::MirrorService;
 use crate::origin::outages::are_all_failing;
 use crate::reason::Reason;
 pub use crate::reason::refusals::UnstoredResponse;

@@ -12,9 +12,9 @@ use super::question::{
 };
 use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
-use crate::mirror::coding::{decode_start, is_gzip};
-use crate::mirror::keys::body_key;
-use crate::mirror::service::MirrorService;
+use crate::mirror::entries::coding::{decode_start, is_gzip};
+use crate::mirror::entries::keys::body_key;
+use crate::mirror::serve::MirrorService;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 use crate::route::{KeyRouteResolver, Route, Routes, place_of};
 

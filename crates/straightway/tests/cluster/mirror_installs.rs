@@ -69,7 +69,7 @@ fn most_reads_of_index(padding_lines: u32) -> usize {
         .origin
         .answers("/simple/demo/", [page.with("content-type: text/html").with("etag: \"1\"")]);
     let config = config(&(service.route() + "ttl = '1h'\n"));
-    let filter = "straightway_proxy::mirror::index_tables=debug";
+    let filter = "straightway_proxy::mirror::package::release_tables=debug";
     let setup = Setup { env: vec![("STRAIGHTWAY_LOG".into(), filter.into())], ..Setup::default() };
     let nodes = Nodes::start_as(3, &["--config", config.path().to_str().unwrap()], vec![setup; 3]);
     nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));

@@ -60,7 +60,7 @@ type VersionKey = (Cow<'static, str>, String, String);
 
 /// One response's contribution to the pull statistics of an artifact version.
 #[derive(Debug, Clone)]
-pub(super) struct Pull {
+pub(crate) struct Pull {
     version: VersionKey,
     /// For a model, the hash of the requested file's path. `None` for images and packages.
     file_hash: Option<u64>,

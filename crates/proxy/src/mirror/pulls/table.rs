@@ -95,7 +95,7 @@ impl Default for PullTable {
 }
 
 impl PullTable {
-    pub(in crate::mirror) fn count(&self, pull: &Pull, address: Option<IpAddr>) {
+    pub(crate) fn count(&self, pull: &Pull, address: Option<IpAddr>) {
         let time_ms = now_ms();
         let mut guard = self.state.lock();
         let state = &mut *guard;

@@ -19,7 +19,7 @@ fn an_index_is_read_once_for_all_of_its_files() {
         let mut command =
             Node::command(&cache, &["--size", "64MiB", "--config", settings.to_str().unwrap()]);
         command
-            .env("STRAIGHTWAY_LOG", "straightway_proxy::mirror::index_tables=debug")
+            .env("STRAIGHTWAY_LOG", "straightway_proxy::mirror::package::release_tables=debug")
             .stderr(File::create(&log).unwrap());
         let mut node = Node::spawn(command).unwrap();
         let get = |path: String| Client::connect(node.data).unwrap().get(&path).unwrap();

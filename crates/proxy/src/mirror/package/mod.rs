@@ -1,0 +1,18 @@
+//! What only the kinds of package do: indexes and their files, rules for versions, pages made from records, and fetching ahead.
+mod fetch_ahead;
+mod index_versions;
+mod indexes;
+mod installs;
+mod made_pages;
+mod pages;
+mod parts;
+mod recorded;
+mod refused_login;
+mod release_tables;
+mod rules;
+
+pub(crate) use self::indexes::PackageIndexes;
+pub(crate) use self::pages::{PackagePages, PageCaches};
+pub(crate) use self::parts::Packages;
+pub(crate) use self::recorded::RecordedPackage;
+pub(crate) use self::refused_login::revoke_package_access;

@@ -1,0 +1,262 @@
+//! Notices that the service has withdrawn a recorded file or lists it again, and has the ledger note that.
+//!
+//! Pages, `ls` and bundles then go by the record, so they agree in each form, on each member, and without the service. A stored page may
+//! be older than the record, so it only raises a doubt, which the service has to confirm.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use http::header::{AGE, CONTENT_LENGTH, DATE, ETAG};
+use http::{HeaderMap, Method, Response, StatusCode};
+use straightway_mirrors::record::{RecordReason, StoredRecord};
+use straightway_mirrors::{ReleaseTable, StorageForm};
+use tokio::time::timeout;
+
+use super::PackagePages;
+use crate::logged::LoggedResult as _;
+use crate::mirror::entries::{RecordReader, StepSource};
+use crate::mirror::lookup::ResourceLookup;
+use crate::mirror::package::made_pages::{PageSource, SourceVersion};
+use crate::mirror::package::release_tables::with_weight;
+use crate::reason::Reason;
+use crate::reason::served::ProxyCacheOutcome;
+use crate::records::WithdrawalChange;
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::upstream::FromBackup;
+
+/// How long a client that could have a stored page waits for the service to confirm a doubt.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The files for which a page contradicts their records.
+#[derive(Default, Hash)]
+struct Doubts {
+    /// Those that this client's page can settle.
+    own: Vec<WithdrawalChange>,
+    /// Whether the page for clients without a login has to settle some, because a login may see less.
+    needs_public_page: bool,
+}
+
+impl PackagePages<'_> {
+    /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was fetched again.
+    pub(crate) async fn note_withdrawals(
+        &self,
+        head: &Response<()>,
+        (served, reason): (ProxyCacheOutcome, Option<Reason>),
+    ) -> bool {
+        if self.lookup.client_request.is_offline()
+            || is_from_backup(head)
+            || !matches!(self.lookup.source, StepSource::Cache)
+            || !matches!(self.lookup.mirror_request.form(), StorageForm::Document(_))
+        {
+            return false;
+        }
+        let place = &self.lookup.mirror_request.located.place;
+        let Some(records) = RecordReader::load(self.lookup.reader(), place).await else {
+            return false;
+        };
+        if records.name.version.is_some() || self.described_by_page(&records).is_empty() {
+            return false;
+        }
+        let headers = head.headers();
+        let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
+        let results = self.caches;
+        let listing = if self.is_gone(head, reason) {
+            Some(Arc::new(ReleaseTable::gone()))
+        } else if is_current_page(head, reason) {
+            let read = async {
+                let planned = headers.get(ETAG).cloned().map(SourceVersion::Current);
+                let page = self.current_page(planned.as_ref()).await?;
+                self.table_of(page).await.map(with_weight)
+            };
+            // `Date` cannot show a change within the same second, and a new page may not be stored yet.
+            if reason.is_some() && !headers.contains_key(ETAG) {
+                self.caches.tables.releases.remove(self.page_key());
+                read.boxed().await.map(|(listing, _)| Arc::new(listing))
+            } else {
+                self.caches
+                    .tables
+                    .releases
+                    .find_or_make(self.page_key(), version, read.boxed())
+                    .await
+            }
+        } else {
+            None
+        };
+        let Some(listing) = listing else { return false };
+        let doubts = self.doubts(&records, &listing).await;
+        if doubts.own.is_empty() && !doubts.needs_public_page {
+            return false;
+        }
+        let mut is_fetched = false;
+        let settle = async {
+            if doubts.needs_public_page {
+                let mirror_request = MirrorRequest {
+                    credentials: None,
+                    index_entry: Arc::default(),
+                    ..self.lookup.mirror_request.clone()
+                };
+                let lookup = ResourceLookup {
+                    mirror_request,
+                    source: self.lookup.source.clone(),
+                    ..*self.lookup
+                };
+                PackagePages { lookup: &lookup, ..*self }.settle_doubts(&records).await;
+            }
+            // The service has just sent this very page, and a slow one could not confirm it in time.
+            if matches!(served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Revalidated)
+                && reason != Some(Reason::OtherMember)
+                && headers.contains_key(ETAG)
+            {
+                self.follow(&records, &listing).await;
+            } else if !doubts.own.is_empty() {
+                self.settle_doubts(&records).await;
+                is_fetched = true;
+            }
+            Some(((), 0))
+        };
+        // A doubt may stay, so each is raised only once for each answer of the service.
+        let occasion = (version, headers.get(DATE), &doubts);
+        results.settled_doubts.find_or_make(self.page_key(), occasion, settle.boxed()).await;
+        is_fetched
+    }
+
+    /// Reads a page of the requested package.
+    pub(super) async fn table_of(&self, page: PageSource) -> Option<ReleaseTable> {
+        page.into_table(self.lookup.client_request.family()?, self.lookup.mirror_request.path())
+            .await
+    }
+
+    /// Asks the service for the page, and has the ledger follow its answer.
+    async fn settle_doubts(&self, records: &RecordReader<'_>) {
+        let path = self.lookup.node_path();
+        let reader = self.lookup.reader();
+        let fetch = async {
+            let failure = "a withdrawal cannot be confirmed";
+            let response = reader.fetch(&path, MirrorStep::Whole).await.ok_or_log(failure)?;
+            // Only `Age` shows that another member has had a hit.
+            let is_hit = response.result.served == ProxyCacheOutcome::Hit
+                || response.result.reason == Some(Reason::OtherMember)
+                    && response.head.headers().contains_key(AGE);
+            if !is_hit {
+                return Some(response);
+            }
+            // The cache does not revalidate a fresh page that has no validator.
+            drop(response);
+            let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+            self.lookup
+                .source
+                .bypass(&self.lookup.entries.cache, &Arc::new(request))
+                .await
+                .ok_or_log(failure)
+        };
+        let Ok(Some(response)) = timeout(CONFIRM_TIMEOUT, fetch).await else { return };
+        if is_from_backup(&response.head) {
+            return;
+        }
+        let reason = response.result.reason;
+        let listing = if self.is_gone(&response.head, reason) {
+            Some(ReleaseTable::gone())
+        } else if is_current_page(&response.head, reason)
+            && let Some(page) = PageSource::current(response)
+        {
+            self.table_of(page).await
+        } else {
+            None
+        };
+        let Some(listing) = listing else { return };
+        self.follow(records, &listing).await;
+    }
+
+    /// Has the ledger follow a page that the service has just sent.
+    async fn follow(&self, records: &RecordReader<'_>, listing: &ReleaseTable) {
+        let mut changes = self.doubts(records, listing).await.own;
+        // A service may also answer 404 to a login that it has revoked.
+        if listing.is_gone && self.lookup.mirror_request.credentials.is_some() {
+            changes.clear();
+        }
+        if !changes.is_empty() {
+            let route = self.lookup.client_request.route.clone();
+            records.source.clone().note_withdrawals(route, changes).await;
+        }
+    }
+
+    async fn doubts(&self, records: &RecordReader<'_>, listing: &ReleaseTable) -> Doubts {
+        let has_login = self.lookup.mirror_request.credentials.is_some();
+        let scope = self.lookup.client_request.route.key_scope();
+        let mut doubts = Doubts::default();
+        for StoredRecord { artifact, reason, .. } in self.described_by_page(records) {
+            for file in &artifact.files {
+                let is_withdrawn = !file.is_withdrawn;
+                if listing.omits(&artifact.version, &file.name) != Some(is_withdrawn) {
+                    continue;
+                }
+                // The service must have offered the file to this client before.
+                let was_public = artifact.is_listed_in(&scope);
+                let is_proved = match (has_login, *reason == RecordReason::Imported) {
+                    (true, _) if was_public => {
+                        doubts.needs_public_page = true;
+                        false
+                    }
+                    _ if was_public || !is_withdrawn => true,
+                    (false, true) => listing.has_published(&artifact.version),
+                    // Earlier releases noted no readers. A private package may answer 404 here.
+                    (false, false) => file.readers.is_unknown() && !listing.is_gone,
+                    (true, is_imported) => {
+                        !is_imported
+                            && !file.readers.is_unknown()
+                            && !file.readers.needed_no_login()
+                            && records.may_read_any(artifact, file).await
+                    }
+                };
+                doubts.own.extend(is_proved.then(|| WithdrawalChange {
+                    repository: artifact.repository.clone(),
+                    version: artifact.version.clone(),
+                    index: artifact.index.clone(),
+                    file: file.name.clone(),
+                    is_withdrawn,
+                }));
+            }
+        }
+        doubts
+    }
+
+    /// The records of the service's versions that belong on the requested page.
+    fn described_by_page<'r>(&self, records: &'r RecordReader<'_>) -> Vec<&'r StoredRecord> {
+        let place = &self.lookup.mirror_request.located.place;
+        let Some(page) = self.empty_page(records) else { return Vec::new() };
+        let mut all = records.all();
+        all.retain(|record| !record.artifact.is_own && page.lists(&record.artifact));
+        // Clients choose the URL, and a 404 for another path, query or host says nothing about the package.
+        let is_own_page = all
+            .first()
+            .and_then(|record| records.kind.rules().list_path(&record.artifact))
+            .and_then(|path| self.lookup.reader().locate_anywhere(&path))
+            .is_some_and(|listed| {
+                let listed = &listed.located.place;
+                let decoded = percent_encoding::percent_decode_str;
+                (&listed.host, &listed.query) == (&place.host, &place.query)
+                    && decoded(&listed.path).eq(decoded(&place.path))
+            });
+        if !is_own_page {
+            all.clear();
+        }
+        all
+    }
+
+    /// Whether the service no longer knows the package. The cache then answers with the kept page, as in an outage.
+    fn is_gone(&self, head: &Response<()>, reason: Option<Reason>) -> bool {
+        matches!(head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+            || reason == Some(Reason::OriginError)
+                && self.lookup.entries.cache.take_disappearance(&self.page_key())
+    }
+}
+
+/// A backup origin may lag behind the service.
+fn is_from_backup(head: &Response<()>) -> bool {
+    head.extensions().get::<FromBackup>().is_some()
+}
+
+fn is_current_page(head: &Response<()>, reason: Option<Reason>) -> bool {
+    matches!(head.status(), StatusCode::OK | StatusCode::NOT_MODIFIED)
+        && reason != Some(Reason::OriginError)
+}

@@ -1,0 +1,83 @@
+//! Answers the requests about [own names](crate::mirror::kept::own_names), from their records alone.
+use futures_util::future::BoxFuture;
+use straightway_mirrors::Family;
+
+use super::service::MirrorService;
+use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader, StepSource};
+use crate::mirror::hub::{OwnModel, read_query, requested_path};
+use crate::mirror::image::RecordedImage;
+use crate::mirror::kept::{NOT_FOUND_MESSAGE, OwnResponder, RecordRole, UNPUBLISHED_MESSAGE};
+use crate::mirror::lookup::{ResourceLookup, locate};
+use crate::mirror::package::{PackagePages, RecordedPackage};
+use crate::request::ProxyRequest;
+use crate::request::mirrored::MirrorStep;
+use crate::route::MirrorRouting;
+use crate::upstream::{OriginError, RequestBody};
+
+const READ_ONLY_MESSAGE: &str = "this is an own name, which the service must not get; change it with straightway import, tag or rm";
+
+impl MirrorService {
+    /// Answers a request about an own name. `body` is `None` for a plain `GET` or `HEAD`.
+    pub(crate) fn answer_own_name<'a>(
+        &'a self,
+        client: &'a ProxyRequest,
+        body: Option<RequestBody>,
+        source: StepSource,
+    ) -> BoxFuture<'a, MirrorResult> {
+        let query = body.map(read_query);
+        Box::pin(async move {
+            let preset = client.preset().ok_or(OriginError::OwnName)?;
+            let reader = MirrorReader::at_origin(&self.entries, client, None, &source);
+            let own =
+                OwnResponder { reader, preset, own_names: &self.own_names, pulls: &self.pulls };
+            if preset.family() == Family::Hub {
+                return OwnModel { own: &own, reader: self.hub.reader(reader) }.answer(query).await;
+            }
+            if query.is_some() {
+                return Ok(own.respond(preset.refusal(own.path(), READ_ONLY_MESSAGE)));
+            }
+            let MirrorRouting::Cached(located) = locate(client) else {
+                return Ok(own.not_found(NOT_FOUND_MESSAGE));
+            };
+            if preset.subject(&located.place).is_none() {
+                return Ok(own.not_found(NOT_FOUND_MESSAGE));
+            }
+            let records = RecordReader::load(reader, &located.place).await;
+            let Some(records) = own.if_published(records).await? else {
+                return Ok(own.not_found(UNPUBLISHED_MESSAGE));
+            };
+            let (mut lookup, _) =
+                ResourceLookup::new(&self.entries, client, preset, *located, source.clone());
+            lookup.mirror_request.credentials = None;
+            let role = RecordRole::Own(&own);
+            let answer = if preset.family() == Family::Image {
+                RecordedImage { lookup: &lookup, records: &records, role }.answer().await?
+            } else {
+                RecordedPackage {
+                    pages: PackagePages { lookup: &lookup, caches: &self.packages.pages },
+                    records: &records,
+                    role,
+                }
+                .answer()
+                .await?
+            };
+            Ok(answer.unwrap_or_else(|| own.not_found(NOT_FOUND_MESSAGE)))
+        })
+    }
+
+    /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements
+    /// [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).
+    pub(crate) async fn is_stored_for_all(&self, client_request: &ProxyRequest) -> bool {
+        let reader = self.buckets.bucket_reader(client_request);
+        let Some(path) = requested_path(reader) else { return false };
+        // The entries of an own model are also in the cache of a route that does not serve it.
+        if !client_request.route.neighbours.stricter.is_empty()
+            && self.own_names.is_about_own_name(client_request).await
+        {
+            let answer = self.answer_own_name(client_request, None, StepSource::Cache).await;
+            return answer.is_ok_and(|response| response.head.status().is_success());
+        }
+        client_request.route.refusal(&client_request.original.path_and_query, false).is_none()
+            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+    }
+}
