@@ -16,14 +16,12 @@ mod client_setup;
 mod digest;
 mod document;
 mod entry;
-mod hub;
 mod hub_path;
 mod install_item;
 mod kind;
 mod kinds;
 mod lfs;
 pub mod lock;
-mod manifest;
 mod name;
 pub mod package;
 mod path;
@@ -35,25 +33,28 @@ mod resource;
 mod sha256;
 mod subject;
 mod ties;
-mod xet;
 
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
     DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,
 };
-pub use hub::{
+pub use hub_path::is_commit;
+pub use install_item::InstallItem;
+pub use kinds::hub::api::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,
 };
-pub use hub_path::is_commit;
-pub use install_item::InstallItem;
 pub use kinds::npm::audit::Audit;
 pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
 
+pub use kinds::hub::xet::{
+    HIDE_XET, XET_CHUNK_BYTES, XET_FOLDER, XET_THRESHOLD_BYTES, XetFile, XetRequest, XetRevision,
+    XetTermLayout, announce_xet, chunk_header,
+};
+pub use kinds::oci::manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
-pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::NameError;
 pub use preset::{
     ArtifactName, Client, DocumentNeed, Family, FurtherDocument, InstallRules, Origin, PackageKind,
@@ -68,7 +69,3 @@ pub use resource::{FreshnessClass, Resource, StorageForm};
 pub use sha256::Sha256;
 pub use subject::RequestedArtifact;
 pub use ties::{IndexRelations, IndexedFile, PathAction};
-pub use xet::{
-    HIDE_XET, XET_CHUNK_BYTES, XET_FOLDER, XET_THRESHOLD_BYTES, XetFile, XetRequest, XetRevision,
-    XetTermLayout, announce_xet, chunk_header,
-};

@@ -20,7 +20,7 @@ use super::layout::{
 use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
-use crate::hub::HubRequest;
+use crate::kinds::hub::api::HubRequest;
 use crate::preset::Family;
 use crate::record::ArtifactRecord;
 

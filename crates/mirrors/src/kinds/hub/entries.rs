@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::api::{HubQuery, HubRepository, HubRequest, ListEntry, ListingScanner};
 use crate::document::bounded::for_each_element;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
-use crate::hub::{HubQuery, HubRepository, HubRequest, ListEntry, ListingScanner};
 use crate::kinds::find_preset;
 use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};

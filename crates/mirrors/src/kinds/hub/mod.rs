@@ -1,7 +1,9 @@
 //! A hub of models, datasets and spaces, whose versions are commits.
 mod access;
+pub(crate) mod api;
 pub(crate) mod card;
 pub(crate) mod entries;
 pub(crate) mod preset;
 pub(crate) mod record;
 mod writes;
+pub(crate) mod xet;

@@ -3,9 +3,10 @@ use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
+use super::api::{raw_to_resolve_path, stated_digest};
+use super::xet::{HIDE_XET, XET_FOLDER};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
-use crate::hub::{raw_to_resolve_path, stated_digest};
 use crate::hub_path::{
     COMMIT_HEADER, COMMIT_QUERY, is_commit, is_repository, is_valid_name, parse_api_path,
     pin_to_commit, revision_of_file, split_kind,
@@ -19,7 +20,6 @@ use crate::preset::{
 use crate::read_only::ReadOnlyPost;
 use crate::resource::{FreshnessClass, Resource, StorageForm};
 use crate::subject::RequestedArtifact;
-use crate::xet::{HIDE_XET, XET_FOLDER};
 
 /// Repository API endpoints that must not be cached as repository metadata. Old repositories have no owner, so without this list
 /// `NAME/settings` would be mistaken for `OWNER/NAME`.

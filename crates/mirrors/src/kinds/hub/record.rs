@@ -5,14 +5,14 @@ use data_encoding::HEXLOWER;
 use http::Response;
 use serde_json::Value;
 
+use super::api::{
+    FileTable, HubQuery, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner,
+    TableRow, has_linked_size,
+};
 use super::entries::add_entries;
 use super::preset::HuggingFace;
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::entry::fields_of;
-use crate::hub::{
-    FileTable, HubQuery, HubRepository, HubRequest, ListEntry, ListedFile, ListingScanner,
-    TableRow, has_linked_size,
-};
 use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
 use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};

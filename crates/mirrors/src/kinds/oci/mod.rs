@@ -1,3 +1,4 @@
 //! A registry of images and other OCI artifacts, whose versions are manifests.
+pub(crate) mod manifest;
 pub(crate) mod preset;
 pub mod record;

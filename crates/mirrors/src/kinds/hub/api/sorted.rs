@@ -45,7 +45,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::hub::list::ListedFile;
+    use crate::kinds::hub::api::list::ListedFile;
 
     #[test]
     fn the_steps_for_a_page_hardly_depend_on_the_length_of_the_list() {
