@@ -6,6 +6,7 @@ mod bundle_limits;
 mod bundles;
 mod digests;
 mod entries;
+mod every_kind;
 mod filter;
 mod hubs;
 mod install_plans;
