@@ -5,6 +5,7 @@ mod circles;
 mod impls;
 mod links;
 mod namesakes;
+mod shape;
 mod source;
 mod text;
 mod tuples;
@@ -53,6 +54,7 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
     }
     found.extend(circles::check(&sources));
     found.extend(impls::check(&sources));
+    found.extend(shape::check(&sources));
     found.extend(namesakes::check(&whole_texts));
     found.extend(api::check(top, &sources, accept_api));
     found

@@ -34,7 +34,7 @@ fn defined(line: &str) -> Option<&str> {
 }
 
 /// The type of an inherent `impl` that begins with this line.
-fn implemented(line: &str) -> Option<&str> {
+pub(super) fn implemented(line: &str) -> Option<&str> {
     let rest =
         line.strip_prefix("impl").filter(|rest| rest.ends_with('{') && !rest.contains(" for "))?;
     // The name is the first word outside the parameters.
