@@ -28,6 +28,8 @@ pub(crate) const VERIFIED_HEADER: HeaderName = HeaderName::from_static("straight
 /// pages return 200 too. So if the origin states no digest, its response must have the same fingerprint as the cached body. Imported bodies
 /// are exempt.
 pub(crate) const WITNESS_HEADER: HeaderName = HeaderName::from_static("straightway-witness");
+/// Precedes the fingerprint of a name entry whose digest may be none, so that it opens no imported body either.
+pub(crate) const UNCONFIRMED_PREFIX: &[u8] = b"unconfirmed ";
 /// Internal header that marks an entry as imported from a bundle or folder. All clients of its mirror may read it.
 ///
 /// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS_HEADER`]), because bodies fetched by an early
@@ -88,10 +90,14 @@ pub(crate) fn witnesses_agree(headers: &HeaderMap, other_headers: &HeaderMap) ->
 /// Whether a client may read the shared body with the headers `body_headers`. `name_headers` holds the headers of the origin's response to
 /// that client.
 ///
-/// If `name_headers` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported.
-/// Digests are not compared here.
+/// If `name_headers` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported
+/// and the name has no [`UNCONFIRMED_PREFIX`]. Digests are not compared here.
 pub(crate) fn name_grants_access(name_headers: &HeaderMap, body_headers: &HeaderMap) -> bool {
-    !name_headers.contains_key(WITNESS_HEADER) || witnesses_agree(name_headers, body_headers)
+    let Some(witness) = name_headers.get(WITNESS_HEADER) else { return true };
+    match witness.as_bytes().strip_prefix(UNCONFIRMED_PREFIX) {
+        Some(etag) => body_headers.get(WITNESS_HEADER).is_some_and(|stored| stored == etag),
+        None => witnesses_agree(name_headers, body_headers),
+    }
 }
 
 /// Whether a shared body seems to come from an import, at least in part.

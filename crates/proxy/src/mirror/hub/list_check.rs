@@ -20,8 +20,8 @@ use super::reader::HubReader;
 use crate::mirror::entries::{fields, file_len};
 use crate::mirror::service_calls::{IndexReadError, SkippedRedirect};
 use crate::request::mirrored::{
-    DIGEST_HEADER, MirrorRequest, MirrorStep, SharedBodyId, WITNESS_HEADER, parse_header,
-    set_header,
+    DIGEST_HEADER, MirrorRequest, MirrorStep, SharedBodyId, UNCONFIRMED_PREFIX, WITNESS_HEADER,
+    parse_header, set_header,
 };
 use crate::upstream::FollowedResponse;
 
@@ -30,7 +30,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the other files of a commit do not wait for a list of which nothing has arrived in time.
 const SLOW_LIST_PAUSE: Duration = Duration::from_mins(1);
 /// The witness that no blob has.
-const NO_WITNESS: HeaderValue = HeaderValue::from_static("unconfirmed");
+const NO_ETAG: &[u8] = b"-";
 
 /// What a commit's list says about the digest in a file's headers.
 enum ListVerdict {
@@ -128,18 +128,18 @@ impl ListCheck<'_> {
         {
             return;
         }
-        let witness = if is_skipped {
-            headers.get(WITNESS_HEADER)
-        } else if HubRequest::commit_of(headers).is_none() {
-            headers.get(ETAG)
-        } else {
-            None
+        let is_from_storage = HubRequest::commit_of(headers).is_none();
+        let etag = match headers.get(WITNESS_HEADER) {
+            Some(earlier) if is_skipped => earlier.as_bytes().strip_prefix(UNCONFIRMED_PREFIX),
+            _ if is_from_storage => headers.get(ETAG).map(HeaderValue::as_bytes),
+            _ => None,
         };
-        let witness = witness.cloned().unwrap_or(NO_WITNESS);
-        if witness == NO_WITNESS {
+        let etag = etag.unwrap_or(NO_ETAG);
+        if etag == NO_ETAG {
             set_header(name, ETAG, format!("W/\"{}\"", digest.hex()));
         }
-        name.insert(WITNESS_HEADER, witness);
+        let witness = HeaderValue::from_bytes(&[UNCONFIRMED_PREFIX, etag].concat());
+        name.insert(WITNESS_HEADER, witness.unwrap_or(HeaderValue::from_static("unconfirmed -")));
         // The next entry may find the list.
         if ResponseDirectives::of(name, &[]).immutable {
             let policy = self.access.reader.client_request.policy();

@@ -305,7 +305,7 @@ impl<'a> ServiceCall<'a> {
         {
             *response.status_mut() = StatusCode::OK;
         }
-        let is_redirect = response.status().is_redirection();
+
         if self.revalidates_name && method == Method::HEAD {
             response = Box::pin(self.skip_redirect_if_cached(response)).await;
         }
@@ -320,9 +320,7 @@ impl<'a> ServiceCall<'a> {
             ))
             .await;
         }
-        if is_redirect && response.status() == StatusCode::OK {
-            response.extensions_mut().insert(SkippedRedirect);
-        }
+
         let login = RedirectCredentials::Login(&self.login);
         let mut followed =
             self.client.follow(route, method, request_headers, response, login, link_range).await?;
@@ -366,6 +364,7 @@ impl<'a> ServiceCall<'a> {
         {
             *response.status_mut() = StatusCode::OK;
             *response.headers_mut() = headers;
+            response.extensions_mut().insert(SkippedRedirect);
         }
         response
     }

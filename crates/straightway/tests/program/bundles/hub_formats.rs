@@ -468,6 +468,30 @@ fn a_tag_opens_no_blob_of_another_repository_while_the_list_fails() {
 }
 
 #[test]
+fn a_tag_opens_no_imported_blob_while_the_list_fails() {
+    let secret = Repository::with_sha256("org/secret", 40, b"secret");
+    for weights in ["public", "of another length"] {
+        let dir = folder();
+        let dir = dir.path();
+        let repository = Repository::with_xet_hash("org/m", weights.as_bytes(), &secret.headers);
+        let hub = hub(&[&repository, &secret]);
+        hub.decides("/org/m/stored", stored_object(&repository));
+        hub.decides(&repository.page_path(0), |_| Reply::status(500));
+        let source = start(
+            dir,
+            "source",
+            "96MiB",
+            &["--mirror".into(), format!("huggingface={}", hub.url())],
+        );
+        done(run(&source, dir, &["warm", "huggingface:org/secret"], b""));
+        let bundle = done(run(&source, dir, &["export", "huggingface:org/secret", "-o", "-"], b""));
+        let node = mirror(dir, &hub);
+        done(run(&node, dir, &["import", "-"], &bundle));
+        assert!(is_refused(&node, &repository.path("main", "weights")), "{weights}");
+    }
+}
+
+#[test]
 fn weights_that_were_asked_for_while_the_list_failed_are_kept_with_their_own_bytes() {
     let dir = folder();
     let dir = dir.path();
