@@ -9,14 +9,15 @@ const KINDS: &str = "crates/mirrors/src/kinds/";
 /// The crates that know mirrors.
 const SHARED_CODE: [&str; 5] = ["mirrors", "ledger", "proxy", "artifacts", "straightway"];
 /// The files that may name a kind of package all the same.
-const MAY_NAME_KINDS: [&str; 5] = [
+const MAY_NAME_KINDS: [&str; 6] = [
     // The names under which records are stored.
     "crates/mirrors/src/kind.rs",
     // The crate's exports.
     "crates/mirrors/src/lib.rs",
     // The extensions of archives.
     "crates/proxy/src/mirror/entries/fields.rs",
-    // Help for a mistyped name or address.
+    // Help for a wrong file, name or address.
+    "crates/mirrors/src/lock/unread.rs",
     "crates/straightway/src/cli/argument_tips.rs",
     "crates/straightway/src/http/welcome.rs",
 ];
