@@ -3,6 +3,7 @@ use futures_util::future::BoxFuture;
 use straightway_mirrors::Family;
 
 use super::service::MirrorService;
+use crate::ProxyResponse;
 use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader, StepSource};
 use crate::mirror::hub::{OwnModel, read_query, requested_path};
 use crate::mirror::image::RecordedImage;
@@ -10,7 +11,7 @@ use crate::mirror::kept::{NOT_FOUND_MESSAGE, OwnResponder, RecordRole, UNPUBLISH
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::package::{PackagePages, RecordedPackage};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::MirrorStep;
+use crate::request::mirrored::{MirrorStep, OWN_HEADER};
 use crate::route::MirrorRouting;
 use crate::upstream::{OriginError, RequestBody};
 
@@ -77,7 +78,15 @@ impl MirrorService {
             let answer = self.answer_own_name(client_request, None, StepSource::Cache).await;
             return answer.is_ok_and(|response| response.head.status().is_success());
         }
+        // A failed publication leaves entries of a name that is no own one.
+        let is_hidden = |name: &ProxyResponse| {
+            !client_request.route.neighbours.stricter.is_empty()
+                && name.head.headers().contains_key(OWN_HEADER)
+        };
         client_request.route.refusal(&client_request.original.path_and_query, false).is_none()
-            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
+            && reader
+                .get_stored_or_public(&path, MirrorStep::Name)
+                .await
+                .is_some_and(|name| !is_hidden(&name))
     }
 }
