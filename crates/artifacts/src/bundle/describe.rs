@@ -137,8 +137,11 @@ impl ArtifactReader {
         let earlier_records = artifact.records.clone();
         let withdrawn_files = artifact.withdrawn_files.clone();
         spawn_blocking(move || {
-            let stored_names: BTreeSet<_> =
-                files.iter().map(|(_, file)| file.name.clone()).collect();
+            let stored_names: BTreeSet<_> = if withdrawn_files.is_empty() {
+                BTreeSet::new()
+            } else {
+                files.iter().map(|(_, file)| file.name.clone()).collect()
+            };
             let pages = choose_pages(&record, &files, pages);
             let mut records = rules.describe(record, files, &pages, &earlier_records);
             records.iter_mut().for_each(ArtifactRecord::clear_readers);

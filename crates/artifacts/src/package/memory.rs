@@ -2,11 +2,11 @@
 use std::hash::RandomState;
 use std::sync::Arc;
 
-use quick_cache::Weighter;
-use quick_cache::sync::Cache;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use straightway_mirrors::ReleaseTable;
 
-const MAX_LISTING_BYTES: u64 = 8 << 20;
+const MAX_LISTING_BYTES: u64 = 32 << 20;
 const MAX_LISTED_VERSIONS: usize = 500_000;
 
 /// What earlier scans have found.
@@ -25,17 +25,55 @@ pub(crate) struct ListingWeighter;
 
 impl Weighter<(String, String), Arc<ReleaseTable>> for ListingWeighter {
     fn weight(&self, (key, version): &(String, String), listing: &Arc<ReleaseTable>) -> u64 {
-        (key.len() + version.len() + listing.memory_bytes()) as u64
+        // The cache holds one table of any size, because the longest page is the worst one to read again for each version.
+        ((key.len() + version.len() + listing.memory_bytes()) as u64).min(MAX_LISTING_BYTES / 4 * 3)
     }
 }
 
 impl Default for WithdrawalMemory {
     fn default() -> Self {
         Self {
-            listings: Cache::with_weighter(256, MAX_LISTING_BYTES, ListingWeighter),
+            listings: one_shard(),
             listed: Cache::new(MAX_LISTED_VERSIONS),
             hasher: RandomState::new(),
             logged_names: Cache::new(1024),
         }
+    }
+}
+
+/// A table must fit into its shard.
+fn one_shard() -> Cache<(String, String), Arc<ReleaseTable>, ListingWeighter> {
+    let options = OptionsBuilder::new()
+        .shards(1)
+        .estimated_items_capacity(256)
+        .weight_capacity(MAX_LISTING_BYTES)
+        .build();
+    match options {
+        Ok(options) => Cache::with_options(
+            options,
+            ListingWeighter,
+            DefaultHashBuilder::default(),
+            DefaultLifecycle::default(),
+        ),
+        Err(_) => Cache::with_weighter(256, MAX_LISTING_BYTES, ListingWeighter),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_mirrors::find_preset;
+
+    use super::*;
+
+    #[test]
+    fn the_table_of_a_long_page_is_remembered() {
+        let page: String = (0..20_000)
+            .map(|number| ["<a href='/a-", &number.to_string(), ".zip'>"].concat())
+            .collect();
+        let reader = find_preset("pypi").unwrap().family().index_reader("simple/a/").unwrap();
+        let memory = WithdrawalMemory::default();
+        let id = (String::new(), String::new());
+        memory.listings.insert(id.clone(), Arc::new(reader.read(page.as_bytes()).unwrap()));
+        assert!(memory.listings.get(&id).is_some());
     }
 }

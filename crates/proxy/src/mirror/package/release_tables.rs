@@ -13,7 +13,7 @@ use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::route::IndexPage;
 
-/// The memory limit for the tables of package indexes. Those of a project with 400 packages take about 10 MB.
+/// The memory limit for the tables of package indexes.  A version takes about 300 bytes.
 const MAX_INDEX_TABLE_BYTES: usize = 64 << 20;
 
 /// The tables of the package pages and indexes that were read last.
