@@ -76,7 +76,7 @@ async fn list_in(
     let table = table.ok_or_else(|| {
         WarmError::unusable(&document.path, "lists more files than the node can read")
     })?;
-    let Selection { version, mut files, documents } =
+    let Selection { version, mut files, mut documents } =
         kind.select(wanted, &table).map_err(|error| match error {
             SelectError::NotJson => document.json::<IgnoredAny>().err().unwrap_or_else(|| {
                 WarmError::unusable(
@@ -91,6 +91,9 @@ async fn list_in(
         files = lister.options.selection.choose(&name.to_string(), files, |file| &file.name)?;
         let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
         lister.wheel_gap = wanted.locked.and_then(|package| package.find_wheel_gap(&names));
+    }
+    if files.iter().any(|file| file.link.contains('?')) {
+        documents.retain(|document| document.need != DocumentNeed::IfOffered);
     }
     let mut responses = Vec::new();
     for SelectedFile { link, metadata_link, size, allowed_digests, .. } in files {

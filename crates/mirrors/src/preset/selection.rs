@@ -52,7 +52,7 @@ pub struct FurtherDocument {
 /// When a [`FurtherDocument`] is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DocumentNeed {
-    /// Unless the service answers that it has none.
+    /// Unless the service answers that it has none, or the links are signed, because a second page would carry different signatures.
     IfOffered,
     /// If it arrives and is JSON.
     IfAvailable,

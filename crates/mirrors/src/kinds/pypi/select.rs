@@ -1,6 +1,7 @@
 //! Chooses what pip and uv download for one release of a Python project.
 use pep440_rs::Version;
 
+use super::link::file_name_of_url;
 use super::names::{METADATA_SUFFIX, parse_archive_name};
 use crate::digest::Algorithm;
 use crate::preset::locks::package::LockedPackage;
@@ -21,8 +22,8 @@ pub(super) fn select(
     wanted: &WantedVersion<'_>,
     table: &ReleaseTable,
 ) -> Result<Selection, SelectError> {
-    let files = table.entries().filter_map(|file| {
-        let version = parse_archive_name(file.name())?.1.to_owned();
+    let files = table.rows().filter_map(|file| {
+        let version = parse_archive_name(&name_of(file))?.1.to_owned();
         Some(ReleaseFile { parsed_version: version.parse().ok(), version, file })
     });
     let files: Vec<_> = files.collect();
@@ -32,22 +33,27 @@ pub(super) fn select(
             .map_err(|reason| SelectError::Unusable { subject: wanted.name.to_string(), reason })?,
     };
     let files: Vec<_> = files.into_iter().map(|file| selected_file(file, wanted.locked)).collect();
-    // Also cache the HTML page, if the index has one, because pip before 22.2 cannot read JSON. Skip this if the links are signed, because
-    // a second page would carry different signatures.
-    let needs_html = table.is_json && !files.iter().any(|file| file.link.contains('?'));
+    // Also cache the HTML page, if the index has one, because pip before 22.2 cannot read JSON.
     let html =
-        needs_html.then_some(FurtherDocument { accept: None, need: DocumentNeed::IfOffered });
+        table.is_json.then_some(FurtherDocument { accept: None, need: DocumentNeed::IfOffered });
     Ok(Selection { version, files, documents: Vec::from_iter(html) })
+}
+
+/// The mirror knows a file by its URL, whatever the page calls it.
+fn name_of(file: ReleaseRow<'_>) -> String {
+    file_name_of_url(&file.link().unwrap_or_default())
 }
 
 fn selected_file(file: ReleaseRow<'_>, locked: Option<&LockedPackage>) -> SelectedFile {
     let link = file.link().unwrap_or_default();
     let (path, query) = link.split_at(link.find('?').unwrap_or(link.len()));
     SelectedFile {
-        name: file.name().to_owned(),
+        name: name_of(file),
         metadata_link: file.has_metadata().then(|| format!("{path}{METADATA_SUFFIX}{query}")),
         size: file.size(),
-        allowed_digests: locked.map(|package| package.digests_of(file.name())).unwrap_or_default(),
+        allowed_digests: locked
+            .map(|package| package.digests_of(&name_of(file)))
+            .unwrap_or_default(),
         link,
     }
 }
@@ -79,11 +85,10 @@ fn select_locked_release<'a>(
         let sha256_of = |entry: &ReleaseFile<'_>| {
             entry.file.digest().filter(|digest| digest.algorithm() == Algorithm::Sha256)
         };
-        let digests: Vec<_> = release_files().map(sha256_of).collect();
-        let offered_files: Vec<_> = release_files()
-            .zip(&digests)
-            .map(|(entry, digest)| (entry.file.name(), digest.as_ref()))
-            .collect();
+        let named_digests: Vec<_> =
+            release_files().map(|entry| (name_of(entry.file), sha256_of(entry))).collect();
+        let offered_files: Vec<_> =
+            named_digests.iter().map(|(name, digest)| (&**name, digest.as_ref())).collect();
         match package.select_files(&offered_files) {
             Err(reason) => error = unusable(reason),
             Ok(needed_flags) => {
