@@ -1,7 +1,6 @@
 //! [`IndexReader`]: makes the table of an index from a stream, and the scanners that several kinds share.
 use std::fmt;
 
-use super::rows::MAX_TABLE_BYTES;
 use super::table::ReleaseTable;
 use crate::digest::Digest;
 use crate::document::DocumentFilter;
@@ -43,7 +42,7 @@ impl IndexReader {
         let Self { mut scanner, mut table } = self;
         scanner(None, &mut table);
         table.rows.finish();
-        (table.memory_bytes() <= MAX_TABLE_BYTES).then_some(table)
+        table.fits().then_some(table)
     }
 
     /// Reads a document that is whole in memory.

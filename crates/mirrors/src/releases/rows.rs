@@ -6,9 +6,6 @@ use std::ops::Range;
 use crate::digest::{Algorithm, Digest};
 use crate::path::file_name;
 
-/// Maximum memory of one table. A row takes about 250 bytes.
-pub(super) const MAX_TABLE_BYTES: usize = 128 << 20;
-
 /// What a scanner has read about one file. A field that the index lacks stays empty.
 #[derive(Default)]
 pub(crate) struct NewRow<'a> {
@@ -88,9 +85,6 @@ impl Default for Rows {
 
 impl Rows {
     pub(super) fn push(&mut self, row: &NewRow<'_>) {
-        if self.memory_bytes() > MAX_TABLE_BYTES {
-            return;
-        }
         let query_start = memchr::memchr2(b'?', b'#', row.link.as_bytes());
         let (path, query) = row.link.split_at(query_start.unwrap_or(row.link.len()));
         let (folder, file) = path.split_at(path.len() - file_name(path).len());
@@ -183,7 +177,7 @@ impl<'a> ReleaseRow<'a> {
         })
     }
 
-    /// The strongest digest that the index states for the file.
+    /// The digest that the index states for the file. Of several, its kind chooses one.
     pub fn digest(self) -> Option<Digest> {
         (self.rows.parse_digest)(self.text(Column::Digest))
     }

@@ -7,6 +7,8 @@ use std::ops::Range;
 use super::dates::{ReleaseDate, parse_time};
 use super::rows::{NewRow, ReleaseRow, Rows, text_of};
 
+/// Maximum memory of one table. A row takes about 250 bytes.
+const MAX_TABLE_BYTES: usize = 128 << 20;
 /// The reason with which a page deprecates or yanks a withdrawn file. It needs no escapes, so other nodes find it in any form of the page.
 pub(crate) const WITHDRAWN: &str =
     "the registry has withdrawn this release, and the mirror serves only its own copy";
@@ -23,6 +25,8 @@ pub struct ReleaseTable {
     pub(crate) is_package_page: bool,
     /// Whether the page is one whole JSON object.
     pub is_json: bool,
+    /// Whether the page may have tags that could not be read.
+    pub has_malformed_tags: bool,
     /// Whether the page shows that it is about this very package, and so that the service lets its reader see the package.
     pub names_package: bool,
     /// Whether the service has answered that it does not know the package.
@@ -147,23 +151,33 @@ impl ReleaseTable {
     }
 
     pub(crate) fn add_row(&mut self, row: &NewRow<'_>) {
-        self.rows.push(row);
+        if self.fits() {
+            self.rows.push(row);
+        }
     }
 
     pub(crate) fn add_tag(&mut self, tag: &str, version: &str) {
-        self.tags.push([tag, version].map(|text| self.rows.append(text.as_bytes())));
+        if self.fits() {
+            self.tags.push([tag, version].map(|text| self.rows.append(text.as_bytes())));
+        }
     }
 
     pub(crate) fn add_date(&mut self, name: &str, time: &str) {
-        self.dates.insert(self.hash(name), parse_time(time));
+        if self.fits() {
+            self.dates.insert(self.hash(name), parse_time(time));
+        }
     }
 
     pub(crate) fn add_unlinked(&mut self, version: &str) {
-        self.unlinked.insert(self.hash(version));
+        if self.fits() {
+            self.unlinked.insert(self.hash(version));
+        }
     }
 
     pub(crate) fn add_restriction(&mut self, version: &str) {
-        self.restricted.insert(self.hash(version));
+        if self.fits() {
+            self.restricted.insert(self.hash(version));
+        }
     }
 
     /// Notes when the page last changed. `stated_ms` is what it says apart from its dates, among which that time has the name `name`.
@@ -184,6 +198,10 @@ impl ReleaseTable {
     pub(crate) fn forget_package(&mut self) {
         self.tags.clear();
         self.dates.clear();
+    }
+
+    pub(super) fn fits(&self) -> bool {
+        self.memory_bytes() <= MAX_TABLE_BYTES
     }
 
     fn published_ms(&self, name: &str) -> Option<u64> {

@@ -4,7 +4,7 @@ use straightway_mirrors::ReleaseDate::{At, Before, Unknown};
 use straightway_mirrors::ReleaseTable;
 use straightway_mirrors::record::RecordKind::{self, Npm, PyPi};
 
-use crate::table::read_table;
+use crate::table::{assert_found, read_table};
 
 const NPM: &str = r#"{"time": {"1": "1970-01-01T00:00:01.000Z", "0": "1970-01-01T00:00:02", "3": "9999-01-01T00:00:00Z",
         "modified": "1970-01-01T01:00:05+01:00", "unpublished": {}}, "dist-tags": {"latest": "2"}, "versions": {
@@ -142,5 +142,31 @@ fn only_the_page_of_the_package_can_omit_a_file() {
         (PyPi, "", None),
     ] {
         assert_eq!(read(kind, page.as_bytes(), 3).omits("1", "a-1.zip"), expected, "{page}");
+    }
+}
+
+#[test]
+fn a_publisher_cannot_choose_the_digest_in_the_document_of_a_version() {
+    let document = r#"{"versions": {"x": {"dist": {"tarball": "/a/-/a-1.0.0.tgz"}}}, "dist": {"tarball": "/a/-/a-1.0.0.tgz", "shasum": "{40}"}}"#;
+    assert_found(
+        "npm",
+        "a/-/a-1.0.0.tgz",
+        &[document],
+        Some("/a/-/a-1.0.0.tgz"),
+        Some("sha1:{40}"),
+    );
+}
+
+#[test]
+fn tags_that_cannot_be_read_are_not_taken_for_none() {
+    for (tags, expected) in [
+        ("{}", false),
+        (r#"{"a": "1"}"#, false),
+        ("null", true),
+        ("[]", true),
+        (r#"{"a": 1}"#, true),
+    ] {
+        let page = format!(r#"{{"dist-tags": {tags}}}"#);
+        assert_eq!(read(Npm, page.as_bytes(), 3).has_malformed_tags, expected, "{page}");
     }
 }

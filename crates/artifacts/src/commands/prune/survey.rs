@@ -65,7 +65,8 @@ impl PruneEvaluator<'_> {
             let text = self.inventory.document(key).ok().flatten();
             let page =
                 text.and_then(|text| kind.family().index_reader(path)?.read(text.as_bytes()));
-            has_failed |= !page.as_ref().is_some_and(|page| page.is_json);
+            has_failed |=
+                !page.as_ref().is_some_and(|page| page.is_json && !page.has_malformed_tags);
             for (tag, version) in page.iter().flat_map(ReleaseTable::tags) {
                 has_tags = true;
                 tags.entry(version.to_owned()).or_default().insert(tag.to_owned());

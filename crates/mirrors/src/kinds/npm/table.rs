@@ -15,6 +15,9 @@ use crate::releases::{
     IndexEntry, IndexReader, NewRow, ReleaseTable, RowFacts, Search, WITHDRAWN, parse_time,
 };
 
+/// The key of the row from the `dist` at the top of a document. No file has this name.
+const OWN_DIST: &str = "/";
+
 /// What a document has said so far, apart from what is in its table already.
 #[derive(Default)]
 struct DocumentScanner {
@@ -59,12 +62,12 @@ pub(super) fn document_reader(package: String) -> IndexReader {
     reader.with_digests(parse_hash)
 }
 
-/// Creates a search for the file named `tarball`. In the document of its own version, it may have any name.
+/// Creates a search for the file named `tarball`. In the document of its own version, only the top `dist` counts,
+/// because the publisher writes the other fields.
 pub(super) fn search_tarball(tarball: String, is_version_document: bool) -> Search {
     Search::new(move |table, _| {
-        let only_row =
-            table.rows().take(usize::from(is_version_document)).find(|row| row.name().is_empty());
-        let row = table.rows_with_key(&tarball).next().or(only_row)?;
+        let row =
+            table.rows_with_key(if is_version_document { OWN_DIST } else { &tarball }).next()?;
         Some(IndexEntry::new(row.link(), row.digest()))
     })
 }
@@ -85,6 +88,10 @@ impl DocumentScanner {
                 self.has_package_field = true;
                 table.is_package_page |= name == "versions";
             }
+            JsonPiece::Scalar { name: "dist-tags", .. }
+            | JsonPiece::Open { name: "dist-tags", is_array: true } => {
+                table.has_malformed_tags = true
+            }
             JsonPiece::Item { parent: "versions", name, value } => {
                 self.add_version(name.unwrap_or_default(), value, table);
             }
@@ -94,12 +101,9 @@ impl DocumentScanner {
             JsonPiece::Close { name: "dist" } => {
                 let [link, integrity, shasum] = &self.only_dist;
                 let digest = strongest_hash(integrity, shasum);
-                table.add_row(&NewRow {
-                    key: &tarball_in(link),
-                    link,
-                    digest,
-                    ..NewRow::default()
-                });
+                for key in [OWN_DIST, &tarball_in(link)] {
+                    table.add_row(&NewRow { key, link, digest, ..NewRow::default() });
+                }
             }
             _ => {}
         }
@@ -108,6 +112,7 @@ impl DocumentScanner {
     fn add_member(&mut self, parent: &str, name: &str, value: &[u8], table: &mut ReleaseTable) {
         match (parent, name, text(value)) {
             ("dist-tags", tag, Some(version)) => table.add_tag(tag, &version),
+            ("dist-tags", _, None) => table.has_malformed_tags = true,
             ("time", version, time) => {
                 table.is_package_page |= version == "unpublished" && value.starts_with(b"{");
                 table.add_date(version, &time.unwrap_or_default());
