@@ -94,7 +94,8 @@ mod tests {
     use super::*;
 
     fn count(files: impl IntoIterator<Item = (String, &'static str)>) -> usize {
-        check(&Vec::from_iter(files.into_iter().map(|(path, code)| (path, code.to_owned())))).len()
+        let files: Vec<_> = files.into_iter().map(|(path, code)| (path, code.to_owned())).collect();
+        check(&files).len()
     }
 
     #[test]

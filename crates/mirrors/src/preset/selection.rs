@@ -78,7 +78,7 @@ pub enum SelectError {
 
 /// Implements [`PackageKind::version_order`](super::PackageKind::version_order) by a key.
 pub(crate) fn order_by_key<K: Ord>(versions: &[&str], key_of: impl Fn(&str) -> K) -> Vec<usize> {
-    let mut order = Vec::from_iter(0..versions.len());
+    let mut order: Vec<_> = (0..versions.len()).collect();
     order.sort_by_cached_key(|position| key_of(versions[*position]));
     order
 }

@@ -149,7 +149,7 @@ proptest! {
             let path = guess.item.path();
             prop_assert!(!path.contains(['?', '#']) && !path.starts_with("-/"));
             prop_assert!(path.split('/').all(|segment| !matches!(segment, "" | "." | "..")));
-            prop_assert_eq!(item_at(&path, "short"), Some(guess.item));
+            prop_assert_eq!(item_at(path, "short"), Some(guess.item));
         }
     }
 }

@@ -52,8 +52,8 @@ fn facts_of(table: &ReleaseTable) -> String {
     });
     format!(
         "{:?} {:?} {versions:?} {:?}",
-        Vec::from_iter(table.rows()),
-        Vec::from_iter(table.tags()),
+        table.rows().collect::<Vec<_>>(),
+        table.tags().collect::<Vec<_>>(),
         table.only_version
     )
 }

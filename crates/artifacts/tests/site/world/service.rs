@@ -101,6 +101,7 @@ pub(crate) struct Quota {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "a scenario switches each fault by itself")]
 pub(crate) struct ServiceState {
     /// With the simulated time at which it is lifted.
     pub(crate) quota: Option<(Quota, Duration)>,

@@ -76,10 +76,10 @@ impl DocumentScanner {
     fn add(&mut self, piece: JsonPiece<'_>, table: &mut ReleaseTable) {
         match piece {
             JsonPiece::Scalar { name: "name", value } => {
-                self.name = text(value).unwrap_or_default().into()
+                self.name = text(value).unwrap_or_default().into();
             }
             JsonPiece::Scalar { name: "version", value } => {
-                self.version = text(value).map(String::from)
+                self.version = text(value).map(String::from);
             }
             JsonPiece::Scalar { name: "modified", value } => {
                 self.modified_ms = text(value).as_deref().and_then(parse_time);
@@ -90,13 +90,13 @@ impl DocumentScanner {
             }
             JsonPiece::Scalar { name: "dist-tags", .. }
             | JsonPiece::Open { name: "dist-tags", is_array: true } => {
-                table.has_malformed_tags = true
+                table.has_malformed_tags = true;
             }
             JsonPiece::Item { parent: "versions", name, value } => {
                 self.add_version(name.unwrap_or_default(), value, table);
             }
             JsonPiece::Item { parent, name: Some(name), value } => {
-                self.add_member(parent, name, value, table)
+                self.add_member(parent, name, value, table);
             }
             JsonPiece::Close { name: "dist" } => {
                 let [link, integrity, shasum] = &self.only_dist;
@@ -121,7 +121,7 @@ impl DocumentScanner {
             ("dist", "integrity", Some(hashes)) => self.only_dist[1] = hashes.into(),
             ("dist", "shasum", Some(hash)) => self.only_dist[2] = hash.into(),
             ("policyRestrictions", "message", Some(lines)) => {
-                table.restriction_message = lines.into()
+                table.restriction_message = lines.into();
             }
             ("policyRestrictions", "versions", _) => JsonSplitter::default().push(value, |piece| {
                 if let JsonPiece::Scalar { name, .. } | JsonPiece::Open { name, .. } = piece {

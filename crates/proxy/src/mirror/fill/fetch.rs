@@ -115,24 +115,21 @@ impl<'a> EntryFetch<'a> {
         if !matches!(step, MirrorStep::Body(_)) {
             stored_headers.extend(present_name.map(|name| (PRESENT_NAME_HEADER, name)));
         }
+        let kept = self.kept_guard();
         let is_file = !matches!(resource.form, StorageForm::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
             let lookup = PendingLookup { entry: lookup, is_early: needs_lookup };
             self.examine_file(&followed, lookup, &mut stored_headers).await?;
             if self.entries.cache.is_fixed(self.request)
-                && self
-                    .kept_guard()
-                    .guard_kept_file(&mut stored_headers, request_etag.as_ref())
-                    .boxed()
-                    .await?
+                && kept.guard_kept_file(&mut stored_headers, request_etag.as_ref()).boxed().await?
             {
                 return Ok(not_modified(request_etag));
             }
         }
-        self.kept_guard().refuse_web_page(followed.response.status(), &stored_headers).await?;
+        kept.refuse_web_page(followed.response.status(), &stored_headers).await?;
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
             if self.entries.store.has_keeps() && stored_headers.contains_key(DIGEST_HEADER) {
-                self.kept_guard().guard_kept_commit(&stored_headers).boxed().await?;
+                kept.guard_kept_commit(&stored_headers).boxed().await?;
             }
             if let Some(early_download) = early_download {
                 self.hand_over(early_download, &stored_headers);

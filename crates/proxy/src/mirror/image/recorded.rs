@@ -51,11 +51,13 @@ impl RecordedImage<'_> {
                 self.tags().await.map(|tags| tag_list(name, &tags, node_path, query))
             }
             ("referrers", _) => self.referrers(reference, query).await,
-            (_, RecordRole::Own(own)) => return self.own_file(own, endpoint, reference).await,
+            (_, RecordRole::Own(responder)) => {
+                return self.own_file(responder, endpoint, reference).await;
+            }
             (_, RecordRole::Substitute(_)) => None,
         };
         Ok(list.map(|list| match role {
-            RecordRole::Own(own) => own.respond(list),
+            RecordRole::Own(responder) => responder.respond(list),
             RecordRole::Substitute(_) => to_stale_response(lookup.client_request, list),
         }))
     }
@@ -74,7 +76,7 @@ impl RecordedImage<'_> {
 
     async fn own_file(
         &self,
-        own: &OwnResponder<'_>,
+        responder: &OwnResponder<'_>,
         endpoint: &str,
         reference: &str,
     ) -> Result<Option<ProxyResponse>, ProxyError> {
@@ -91,7 +93,8 @@ impl RecordedImage<'_> {
             Some(record.artifact.path_of(file))
         });
         let Some(path) = path else { return Ok(None) };
-        let mut response = own.stored_blob(&path, &lookup.mirror_request.located.place).await?;
+        let mut response =
+            responder.stored_blob(&path, &lookup.mirror_request.located.place).await?;
         if tag.is_some() {
             response.head.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
         }

@@ -29,14 +29,14 @@ impl RecordedPackage<'_> {
         let place = &lookup.mirror_request.located.place;
         let headers = lookup.range_and_conditions(&MirrorStep::Whole);
         Ok(match (lookup.mirror_request.form(), role) {
-            (StorageForm::Document(_), RecordRole::Own(own)) => {
-                pages.own_page(records).await?.map(|page| own.send_page(page))
+            (StorageForm::Document(_), RecordRole::Own(responder)) => {
+                pages.own_page(records).await?.map(|page| responder.send_page(page))
             }
             (StorageForm::Document(_), RecordRole::Substitute(_)) => {
                 pages.recorded_page(records).await
             }
-            (_, RecordRole::Own(own)) => {
-                self.own_file(place, headers).await?.map(|file| own.send_file(file, place))
+            (_, RecordRole::Own(responder)) => {
+                self.own_file(place, headers).await?.map(|file| responder.send_file(file, place))
             }
             (_, RecordRole::Substitute(_)) => records.serve_moved_file(place, headers).await,
         })

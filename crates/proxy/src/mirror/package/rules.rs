@@ -222,7 +222,7 @@ impl<'a> RuledRequest<'a> {
             Ok(list) => list,
             Err(failure) => return *failure,
         };
-        let mut response = Response::new(serde_json::Value::from_iter(list.tags()).to_string());
+        let mut response = Response::new(list.tags().collect::<serde_json::Value>().to_string());
         response
             .headers_mut()
             .insert(CONTENT_TYPE, http::HeaderValue::from_static("application/json"));

@@ -29,28 +29,30 @@ impl MirrorService {
         Box::pin(async move {
             let preset = client.preset().ok_or(OriginError::OwnName)?;
             let reader = MirrorReader::at_origin(&self.entries, client, None, &source);
-            let own =
+            let responder =
                 OwnResponder { reader, preset, own_names: &self.own_names, pulls: &self.pulls };
             if preset.family() == Family::Hub {
-                return OwnModel { own: &own, reader: self.hub.reader(reader) }.answer(query).await;
+                return OwnModel { own: &responder, reader: self.hub.reader(reader) }
+                    .answer(query)
+                    .await;
             }
             if query.is_some() {
-                return Ok(own.respond(preset.refusal(own.path(), READ_ONLY_MESSAGE)));
+                return Ok(responder.respond(preset.refusal(responder.path(), READ_ONLY_MESSAGE)));
             }
             let MirrorRouting::Cached(located) = locate(client) else {
-                return Ok(own.not_found(NOT_FOUND_MESSAGE));
+                return Ok(responder.not_found(NOT_FOUND_MESSAGE));
             };
             if preset.subject(&located.place).is_none() {
-                return Ok(own.not_found(NOT_FOUND_MESSAGE));
+                return Ok(responder.not_found(NOT_FOUND_MESSAGE));
             }
             let records = RecordReader::load(reader, &located.place).await;
-            let Some(records) = own.if_published(records).await? else {
-                return Ok(own.not_found(UNPUBLISHED_MESSAGE));
+            let Some(records) = responder.if_published(records).await? else {
+                return Ok(responder.not_found(UNPUBLISHED_MESSAGE));
             };
             let (mut lookup, _) =
                 ResourceLookup::new(&self.entries, client, preset, *located, source.clone());
             lookup.mirror_request.credentials = None;
-            let role = RecordRole::Own(&own);
+            let role = RecordRole::Own(&responder);
             let answer = if preset.family() == Family::Image {
                 RecordedImage { lookup: &lookup, records: &records, role }.answer().await?
             } else {
@@ -62,7 +64,7 @@ impl MirrorService {
                 .answer()
                 .await?
             };
-            Ok(answer.unwrap_or_else(|| own.not_found(NOT_FOUND_MESSAGE)))
+            Ok(answer.unwrap_or_else(|| responder.not_found(NOT_FOUND_MESSAGE)))
         })
     }
 
