@@ -124,7 +124,9 @@ impl ReleaseTable {
     pub fn omits(&self, version: &str, name: &str) -> Option<bool> {
         // The name of a file may spell its version in another way.
         let by_name = self.rows.with_name(version).chain(self.rows.with_name(name));
-        let is_listed = by_name.chain(self.rows.with_key(name)).any(|row| !row.is_withdrawn())
+        let is_listed = by_name
+            .chain(self.rows.with_key(name).filter(|row| row.is_entry()))
+            .any(|row| !row.is_withdrawn())
             || self.unlinked.contains(&self.hash(version));
         (self.is_package_page && !self.restricts(version)).then_some(!is_listed)
     }

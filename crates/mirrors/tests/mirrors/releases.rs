@@ -170,3 +170,22 @@ fn tags_that_cannot_be_read_are_not_taken_for_none() {
         assert_eq!(read(Npm, page.as_bytes(), 3).has_malformed_tags, expected, "{page}");
     }
 }
+
+#[test]
+fn a_tarball_outside_the_versions_has_a_digest_but_hides_none() {
+    let entry =
+        |shasum| format!(r#"{{"dist": {{"tarball": "/a/-/a-1.0.0.tgz", "shasum": "{shasum}"}}}}"#);
+    let [right, other] = ["{40}", "0"].map(entry);
+    for document in [
+        format!(r#"{{"releases": [{right}]}}"#),
+        format!(r#"{{"x": [{other}], "versions": {{"1.0.0": {right}}}}}"#),
+    ] {
+        assert_found(
+            "npm",
+            "a/-/a-1.0.0.tgz",
+            &["", &document],
+            Some("/a/-/a-1.0.0.tgz"),
+            Some("sha1:{40}"),
+        );
+    }
+}

@@ -66,8 +66,8 @@ pub(super) fn document_reader(package: String) -> IndexReader {
 /// because the publisher writes the other fields.
 pub(super) fn search_tarball(tarball: String, is_version_document: bool) -> Search {
     Search::new(move |table, _| {
-        let row =
-            table.rows_with_key(if is_version_document { OWN_DIST } else { &tarball }).next()?;
+        let rows = table.rows_with_key(if is_version_document { OWN_DIST } else { &tarball });
+        let row = rows.min_by_key(|row| !row.is_entry())?;
         Some(IndexEntry::new(row.link(), row.digest()))
     })
 }
@@ -92,11 +92,15 @@ impl DocumentScanner {
             | JsonPiece::Open { name: "dist-tags", is_array: true } => {
                 table.has_malformed_tags = true;
             }
-            JsonPiece::Item { parent: "versions", name, value } => {
-                self.add_version(name.unwrap_or_default(), value, table);
+            JsonPiece::Item { parent: "versions", name: Some(number), value } => {
+                self.add_version(number, value, table)
             }
-            JsonPiece::Item { parent, name: Some(name), value } => {
-                self.add_member(parent, name, value, table);
+            JsonPiece::Item { parent, name, value } => {
+                self.add_member(parent, name.unwrap_or_default(), value, table);
+                // A tarball that is listed in another way still has its digest checked.
+                if value.starts_with(b"{") {
+                    self.add_version("", value, table);
+                }
             }
             JsonPiece::Close { name: "dist" } => {
                 let [link, integrity, shasum] = &self.only_dist;
@@ -156,7 +160,7 @@ impl DocumentScanner {
         // Required dependencies lead only to guesses, so the first object of that name will do.
         let required = objects_named(required_name, manifest).next();
         let required = required.and_then(|text| Some(&text[..=memchr::memchr(b'}', text)?]));
-        if !table.names_package {
+        if !table.names_package && !number.is_empty() {
             let listed = parse_tarball_path(&percent_decode(&link));
             table.names_package = listed.is_some_and(|(package, _)| package == self.package);
         }
