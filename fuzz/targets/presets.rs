@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use straightway_mirrors::{
     Client, HubRepository, HubRequest, IndexEntry, LfsBatch, LfsBatchResponse, LfsObject,
-    ListedFile, ListingScanner, Origin, PRESETS, Preset, ReadOnlyPost,  XetFile, XetRequest,
+    ListedFile, ListingScanner, Origin, PRESETS, Preset, ReadOnlyPost, XetFile, XetRequest,
     announce_xet,
 };
 
@@ -27,16 +27,26 @@ const ORIGINS: [Origin<'_>; 2] = [
     Origin { host: "index.example", path: "/a/+simple/" },
 ];
 
-fn run(preset: &dyn Preset, index: &str, path: &str, document: &[u8], step: usize, entry: &mut IndexEntry) {
-let search = preset.family().search_in(index, path, &format!("/{path}"));
-let Some((search, mut reader)) = search.zip(preset.family().index_reader(index)) else { return };
+fn run(
+    preset: &dyn Preset,
+    index: &str,
+    path: &str,
+    document: &[u8],
+    step: usize,
+    entry: &mut IndexEntry,
+) {
+    let search = preset.family().search_in(index, path, &format!("/{path}"));
+    let Some((search, mut reader)) = search.zip(preset.family().index_reader(index)) else {
+        return;
+    };
     document.chunks(step).for_each(|piece| reader.feed(piece));
     search.run(&reader.finish().expect("a short document"), entry);
 }
 
 fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> IndexEntry {
     let mut entry = IndexEntry::default();
-    for index in preset.family().index_paths(path) { run(preset, &index.path, path, document, step, &mut entry);
+    for index in preset.family().index_paths(path) {
+        run(preset, &index.path, path, document, step, &mut entry);
     }
     entry
 }
