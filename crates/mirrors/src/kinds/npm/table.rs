@@ -93,7 +93,7 @@ impl DocumentScanner {
                 table.has_malformed_tags = true;
             }
             JsonPiece::Item { parent: "versions", name: Some(number), value } => {
-                self.add_version(number, value, table)
+                self.add_version(number, value, table);
             }
             JsonPiece::Item { parent, name, value } => {
                 self.add_member(parent, name.unwrap_or_default(), value, table);
