@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_table_of_a_long_page_is_remembered() {
-        let page: String = (0..20_000)
+        let page: String = (0..60_000)
             .map(|number| ["<a href='/a-", &number.to_string(), ".zip'>"].concat())
             .collect();
         let reader = find_preset("pypi").unwrap().family().index_reader("simple/a/").unwrap();

@@ -549,6 +549,10 @@ fn the_search_of_a_long_list_goes_on_where_its_time_has_ended() {
     let (slow_page, hold) = page_before(2).held();
     hub.answers(&repository.page_path(0), [page_before(1)]);
     hub.answers(&repository.page_path(1), [slow_page, page_before(2)]);
+    // The node fetches ten pages in the background anyway.
+    for number in 2..12 {
+        hub.answers(&repository.page_path(number), [page_before(number + 1)]);
+    }
     let node = mirror(dir.path(), &hub);
     let head = node.client().request("HEAD", &repository.path("main", "a/weights"), &[], None);
     assert_eq!(head.unwrap().status, 200);
