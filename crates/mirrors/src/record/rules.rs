@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::Response;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
+use super::names::is_package_tag;
 use super::{PageEntry, PageRating, PageSyntax, StoredPage};
 use crate::digest::Algorithm;
 
 /// The rules for the names, paths and metadata documents of one artifact kind. All paths are percent-encoded and relative to the mirror.
-///
-/// No method has a default implementation, so every new artifact kind must define each rule explicitly.
 pub trait KindRules: Sync {
     /// Whether this repository name is valid in a bundle.
     fn is_repository(&self, name: &str) -> bool;
@@ -18,13 +17,17 @@ pub trait KindRules: Sync {
     fn is_version(&self, version: &str) -> bool;
 
     /// Whether this branch or tag name is valid in a bundle.
-    fn is_tag(&self, tag: &str) -> bool;
+    fn is_tag(&self, tag: &str) -> bool {
+        is_package_tag(tag)
+    }
 
     /// Whether `record` may contain `file`. False if a client could mistake the file for part of another artifact.
     fn may_have(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool;
 
     /// Chooses the hash algorithm for a recorded file, given the one that the upstream service uses, if any.
-    fn algorithm(&self, upstream_algorithm: Option<Algorithm>) -> Algorithm;
+    fn algorithm(&self, _upstream_algorithm: Option<Algorithm>) -> Algorithm {
+        Algorithm::Sha256
+    }
 
     /// Returns the mirror-relative path at which an import stores `file`.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
@@ -33,15 +36,19 @@ pub trait KindRules: Sync {
     /// artifact kind stores files directly under their URLs. Such files are visible to all clients as soon as they are stored.
     fn name_fields(
         &self,
-        record: &ArtifactRecord,
-        file: &RecordedFile,
-    ) -> Option<Vec<(&'static str, String)>>;
+        _record: &ArtifactRecord,
+        _file: &RecordedFile,
+    ) -> Option<Vec<(&'static str, String)>> {
+        None
+    }
 
     /// Returns the path of the upstream document that lists the version's files. `None` if that document is itself one of the files.
     fn list_path(&self, record: &ArtifactRecord) -> Option<String>;
 
     /// Returns the API paths that clients request to resolve the branch or tag `tag` to a version.
-    fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
+    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Builds the records of a cached version by filling in `record`. `files` are the version's files and `pages` are its cached index
     /// pages, each paired with its path. Details that the pages no longer contain are taken from `earlier_records`. For a package, returns
@@ -63,10 +70,14 @@ pub trait KindRules: Sync {
     ) -> Option<PageRating>;
 
     /// How the entries of a [page](Self::page) are found.
-    fn page_syntax(&self) -> PageSyntax;
+    fn page_syntax(&self) -> PageSyntax {
+        PageSyntax::NONE
+    }
 
     /// Creates an empty page to fill in, if `path` is a package page of `repository`.
-    fn page(&self, repository: &str, path: &str) -> Option<Box<dyn PackagePage>>;
+    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
+        None
+    }
 }
 
 /// How an artifact record is merged into a package's index page.
@@ -158,7 +169,9 @@ pub trait PackagePage: Send {
     fn opening(&self, accept: &str) -> &'static str;
 
     /// The link of the companion that the file at `link` may have.
-    fn companion(&self, link: &str) -> Option<String>;
+    fn companion(&self, _link: &str) -> Option<String> {
+        None
+    }
 
     /// Ends the edits. Returns whether the source cannot be sent as it is, even if no entry was added or removed.
     fn complete(&mut self, edits: &PageEdits) -> bool;

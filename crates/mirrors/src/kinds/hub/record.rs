@@ -17,8 +17,8 @@ use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
 use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
-use crate::record::rules::{KindRules, PackagePage};
-use crate::record::{PageRating, PageSyntax, StoredPage};
+use crate::record::rules::KindRules;
+use crate::record::{PageRating, StoredPage};
 use crate::sha256::Sha256;
 
 /// Derives an own model's commit from the names and digests of its files, which must be sorted and have no line break in a name. Clients
@@ -114,10 +114,6 @@ impl KindRules for ModelRules {
         paths
     }
 
-    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
-        None
-    }
-
     fn rate_page(
         &self,
         page: &StoredPage,
@@ -143,10 +139,6 @@ impl KindRules for ModelRules {
             }
             _ => None,
         }
-    }
-
-    fn page_syntax(&self) -> PageSyntax {
-        PageSyntax::NONE
     }
 }
 

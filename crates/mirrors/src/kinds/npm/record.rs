@@ -18,7 +18,7 @@ use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEn
 use crate::path::{file_name, percent_decode};
 use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
-use crate::record::names::{encoded_path, is_package_tag, is_word};
+use crate::record::names::{encoded_path, is_word};
 use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::record::{PageEdits, PageEntry};
 use crate::record::{PageRating, PageSyntax, StoredPage};
@@ -214,22 +214,6 @@ impl KindRules for NpmRules {
         }))
     }
 
-    fn is_tag(&self, tag: &str) -> bool {
-        is_package_tag(tag)
-    }
-
-    fn name_fields(
-        &self,
-        _record: &ArtifactRecord,
-        _file: &RecordedFile,
-    ) -> Option<Vec<(&'static str, String)>> {
-        None
-    }
-
-    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
-        Vec::new()
-    }
-
     fn rate_page(
         &self,
         page: &StoredPage,
@@ -356,10 +340,6 @@ impl PackagePage for PackageDocument {
 
     fn opening(&self, _accept: &str) -> &'static str {
         "\"versions\":{"
-    }
-
-    fn companion(&self, _link: &str) -> Option<String> {
-        None
     }
 
     // npm takes a version without a date for old enough, so each gets the latest date that it can have.

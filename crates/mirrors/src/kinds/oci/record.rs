@@ -5,13 +5,12 @@ use http::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::digest::Algorithm;
 use crate::document::parse_bounded;
 use crate::path::percent_decode;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{is_lower_hex, is_word};
-use crate::record::rules::{KindRules, PackagePage, ok_response};
-use crate::record::{PageRating, PageSyntax, StoredPage};
+use crate::record::rules::{KindRules, ok_response};
+use crate::record::{PageRating, StoredPage};
 
 /// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
@@ -54,10 +53,6 @@ impl KindRules for ImageRules {
         vec![format!("{repository}/manifests/{tag}")]
     }
 
-    fn algorithm(&self, _upstream_algorithm: Option<Algorithm>) -> Algorithm {
-        Algorithm::Sha256
-    }
-
     fn list_path(&self, _record: &ArtifactRecord) -> Option<String> {
         None
     }
@@ -73,10 +68,6 @@ impl KindRules for ImageRules {
         vec![record]
     }
 
-    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
-        None
-    }
-
     fn rate_page(
         &self,
         _page: &StoredPage,
@@ -84,10 +75,6 @@ impl KindRules for ImageRules {
         _files: &[(String, RecordedFile)],
     ) -> Option<PageRating> {
         None
-    }
-
-    fn page_syntax(&self) -> PageSyntax {
-        PageSyntax::NONE
     }
 }
 

@@ -16,7 +16,7 @@ use crate::entry::{JsonFields, ServiceEntry};
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
-use crate::record::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
+use crate::record::names::{encoded_path, is_safe_folder, is_word};
 use crate::record::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::record::{PageEdits, PageEntry};
 use crate::record::{PageRating, PageSyntax, StoredPage};
@@ -190,26 +190,6 @@ impl KindRules for PypiRules {
 
     fn page(&self, project: &str, path: &str) -> Option<Box<dyn PackagePage>> {
         Some(Box::new(ProjectPage::from_path(project, path)?))
-    }
-
-    fn is_tag(&self, tag: &str) -> bool {
-        is_package_tag(tag)
-    }
-
-    fn algorithm(&self, _upstream_algorithm: Option<Algorithm>) -> Algorithm {
-        Algorithm::Sha256
-    }
-
-    fn name_fields(
-        &self,
-        _record: &ArtifactRecord,
-        _file: &RecordedFile,
-    ) -> Option<Vec<(&'static str, String)>> {
-        None
-    }
-
-    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
-        Vec::new()
     }
 
     fn rate_page(
