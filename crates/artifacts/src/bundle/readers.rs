@@ -8,7 +8,8 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use straightway_ledger::{File, HoldOwner, Item};
 use straightway_mirrors::record::{
-    ArtifactRecord, Audience, FileReaders, PageExcerpt, RecordKind, RecordReason, RecordedFile,
+    ArtifactRecord, Audience, FileReaders, PageEntry, PageExcerpt, RecordKind, RecordReason,
+    RecordedFile,
 };
 use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::transfer::{
@@ -153,21 +154,25 @@ async fn is_on_anonymous_page(
     paths
         .retain(|path| rules.page(&record.repository, path).is_some_and(|page| page.lists(record)));
     let mut unlisted: BTreeSet<_> = record.files.iter().map(|file| file.name.as_str()).collect();
+    let strike = |unlisted: &mut BTreeSet<&str>, entry: PageEntry<'_>| {
+        unlisted.retain(|name| entry.name != *name && entry.name != record.version);
+        false
+    };
     for path in paths {
         for request in site.anonymous_requests(path, None) {
             let Ok(Some((_, mut page))) = holders.ask(&request, HolderCall::Read).await else {
                 continue;
             };
             let mut excerpt = PageExcerpt::new(record.kind);
-            while let Ok(Some(bytes)) = page.try_next().await {
-                excerpt.push(&bytes, |entry| {
-                    unlisted.retain(|name| entry.name != *name && entry.name != record.version);
-                    false
-                });
-                if unlisted.is_empty() {
-                    return true;
-                }
+            while !unlisted.is_empty()
+                && let Ok(Some(bytes)) = page.try_next().await
+            {
+                excerpt.push(&bytes, |entry| strike(&mut unlisted, entry));
                 tokio::task::yield_now().await;
+            }
+            excerpt.finish(|entry| strike(&mut unlisted, entry));
+            if unlisted.is_empty() {
+                return true;
             }
         }
     }

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::TryStreamExt as _;
-use straightway_mirrors::record::{PageExcerpt, StoredPage};
+use straightway_mirrors::record::{PageEntry, PageExcerpt, StoredPage};
 use straightway_proxy::transfer::{FoundBody, HolderCall, HolderClient, TransferMirror};
 
 use crate::stored::Artifact;
@@ -55,13 +55,15 @@ pub(crate) async fn read_excerpt(
     let mut excerpt = PageExcerpt::new(kind);
     // The first entry stays too, because its link shows the host name for which the page was stored.
     let mut is_first = true;
+    let mut is_chosen =
+        |entry: PageEntry<'_>| std::mem::take(&mut is_first) || names.contains(&entry.name);
     while let Some(bytes) = body.try_next().await.ok()? {
-        excerpt.push(&bytes, |entry| std::mem::take(&mut is_first) || names.contains(&entry.name));
+        excerpt.push(&bytes, &mut is_chosen);
         unread_bytes = unread_bytes.checked_sub(bytes.len() as u64)?;
         // Yielding wakes another thread, which costs more than reading a short page.
         if unread_bytes > 0 {
             tokio::task::yield_now().await;
         }
     }
-    excerpt.finish().filter(|page| unread_bytes == 0 && page.len() as u64 <= max_bytes)
+    excerpt.finish(is_chosen).filter(|page| unread_bytes == 0 && page.len() as u64 <= max_bytes)
 }

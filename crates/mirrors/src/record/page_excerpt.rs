@@ -14,23 +14,29 @@ const MAX_EXCERPT_BYTES: usize = 64 << 20;
 pub struct PageEntry<'a> {
     /// The version's number, or the file's name.
     pub name: String,
-    /// The URL of its file, as the page has it.
+    /// The URL of its file, as the page has it. A line has none, so its kind gives the path below the mirror.
     pub link: String,
-    /// The JSON object or HTML tag.
+    /// The JSON object, the HTML tag, or the line without its end.
     pub(crate) text: &'a [u8],
 }
 
 /// How a kind of package finds the entries of its pages.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_field_names, reason = "each function finds an entry")]
 pub struct PageSyntax {
     pub(crate) json_entry: fn(JsonPiece<'_>) -> Option<PageEntry<'_>>,
     /// Takes a tag.
-    pub(crate) html_entry: fn(&[u8]) -> Option<PageEntry<'_>>,
+    pub(crate) html_entry: TextEntry,
+    /// Takes a line. If it is set, a page consists of lines, whatever it begins with.
+    pub(crate) line_entry: Option<TextEntry>,
 }
+
+type TextEntry = fn(&[u8]) -> Option<PageEntry<'_>>;
 
 impl PageSyntax {
     /// The syntax of documents that have no entries.
-    pub(crate) const NONE: Self = Self { json_entry: |_| None, html_entry: |_| None };
+    pub(crate) const NONE: Self =
+        Self { json_entry: |_| None, html_entry: |_| None, line_entry: None };
 }
 
 /// A page in the format of its source, with all fields of the package, but only with chosen entries.
@@ -51,14 +57,20 @@ pub struct PageExcerpt {
 enum Scanner {
     Json(JsonSplitter),
     Html(HtmlScanner),
+    /// The unfinished line is the end of the excerpt's text, from `start` on.
+    Lines {
+        entry_of: TextEntry,
+        start: usize,
+    },
 }
 
 impl PageExcerpt {
     /// Begins the excerpt of a page of this kind of package.
     pub fn new(kind: RecordKind) -> Self {
+        let syntax = kind.rules().page_syntax();
         Self {
-            syntax: kind.rules().page_syntax(),
-            scanner: None,
+            syntax,
+            scanner: syntax.line_entry.map(|entry_of| Scanner::Lines { entry_of, start: 0 }),
             text: Vec::new(),
             page_bytes: 0,
             fields_tree_bytes: 0,
@@ -101,12 +113,29 @@ impl PageExcerpt {
                     text.extend([tag, name.as_bytes()].concat());
                 }
             }),
+            Some(Scanner::Lines { entry_of, start }) => {
+                for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+                    text.extend_from_slice(part);
+                    if part.ends_with(b"\n") {
+                        let line = text[*start..].trim_ascii();
+                        if line.is_empty() || entry_of(line).is_some_and(|entry| !is_chosen(entry))
+                        {
+                            text.truncate(*start);
+                        }
+                        *start = text.len();
+                    }
+                }
+            }
             None => {}
         }
     }
 
-    /// Returns the excerpt, or `None` if the page is malformed or if the excerpt is too long or would take too much memory to parse.
-    pub fn finish(mut self) -> Option<Vec<u8>> {
+    /// Ends the page, which may complete an entry. Returns the excerpt, or `None` if the page is malformed or if the excerpt is too long or
+    /// would take too much memory to parse.
+    pub fn finish(mut self, is_chosen: impl FnMut(PageEntry<'_>) -> bool) -> Option<Vec<u8>> {
+        if self.syntax.line_entry.is_some() {
+            self.push(b"\n", is_chosen);
+        }
         if let Some(Scanner::Json(splitter)) = self.scanner {
             let tree_bytes = self.fields_tree_bytes + self.entry_tree_bytes;
             if !splitter.finish() || tree_bytes > max_tree_bytes(self.page_bytes) {

@@ -16,7 +16,7 @@ use http::header::{CONTENT_ENCODING, ETAG};
 use http::{HeaderValue, Response};
 use ring::digest::{Context, SHA256};
 
-use super::{PackagePage, PageAddition, PageEdits, PageExcerpt, RecordKind};
+use super::{PackagePage, PageAddition, PageEdits, PageEntry, PageExcerpt, RecordKind};
 
 /// A gzip header without a name, a time or an operating system (RFC 1952).
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
@@ -32,6 +32,7 @@ pub struct PageWriter {
     excerpt: PageExcerpt,
     entries: CrcWriter<DeflateEncoder<Vec<u8>>>,
     hasher: Context,
+    has_lines: bool,
     is_changed: bool,
     has_failed: bool,
 }
@@ -51,38 +52,48 @@ impl PageWriter {
             excerpt: PageExcerpt::new(kind),
             entries: CrcWriter::new(DeflateEncoder::new(Vec::new(), LEVEL)),
             hasher: Context::new(&SHA256),
+            has_lines: kind.rules().page_syntax().line_entry.is_some(),
             has_failed: false,
         }
     }
 
     /// Reads the next bytes of a source, and reports the link of each entry in them.
     pub fn push(&mut self, bytes: &[u8], mut on_link: impl FnMut(&str)) {
-        self.excerpt.push(bytes, |mut entry| {
-            let is_relative = self.edits.base_url.contains("://") && !entry.link.contains("://");
-            if is_relative {
-                entry.link.insert_str(0, &self.edits.base_url);
-                self.is_changed = true;
-            }
-            on_link(&entry.link);
-            // This is the one place that decides whether an entry of the service stays on the page.
-            if !self.edits.offers(&entry.link) {
-                self.is_changed = true;
-                return false;
-            }
-            if is_relative || self.recorded_names.contains(&entry.name) {
-                return true;
-            }
-            let text = self.page.pass(entry, &self.edits).unwrap_or_default();
-            self.hasher.update(&text);
-            self.has_failed |= self.entries.write_all(&text).is_err();
-            false
-        });
+        let mut excerpt = self.take_excerpt();
+        excerpt.push(bytes, |entry| self.hold_or_pass(entry, &mut on_link));
+        self.excerpt = excerpt;
     }
 
-    /// Ends a source. For npm, another one may follow.
-    pub fn end_source(&mut self) {
-        let excerpt = replace(&mut self.excerpt, PageExcerpt::new(self.kind)).finish();
+    /// Ends a source, which may complete an entry. For npm, another source may follow.
+    pub fn end_source(&mut self, mut on_link: impl FnMut(&str)) {
+        let excerpt = self.take_excerpt().finish(|entry| self.hold_or_pass(entry, &mut on_link));
         self.has_failed |= !excerpt.is_some_and(|text| self.page.read(&text, &self.edits.base_url));
+    }
+
+    fn take_excerpt(&mut self) -> PageExcerpt {
+        replace(&mut self.excerpt, PageExcerpt::new(self.kind))
+    }
+
+    /// Returns whether the page has to hold `entry`. Otherwise it is written or dropped.
+    fn hold_or_pass(&mut self, mut entry: PageEntry<'_>, on_link: &mut impl FnMut(&str)) -> bool {
+        let is_relative = self.edits.base_url.contains("://") && !entry.link.contains("://");
+        if is_relative || self.has_lines {
+            entry.link.insert_str(0, &self.edits.base_url);
+        }
+        self.is_changed |= is_relative;
+        on_link(&entry.link);
+        // This is the one place that decides whether an entry of the service stays on the page.
+        if !self.edits.offers(&entry.link) {
+            self.is_changed = true;
+            return false;
+        }
+        if is_relative || self.recorded_names.contains(&entry.name) {
+            return true;
+        }
+        let text = self.page.pass(entry, &self.edits).unwrap_or_default();
+        self.hasher.update(&text);
+        self.has_failed |= self.entries.write_all(&text).is_err();
+        false
     }
 
     /// Whether a source was unusable, so that no page will be made.
@@ -138,7 +149,7 @@ impl PageWriter {
         let has_entries = self.entries.crc().amount() > 0;
         let opening = if has_entries { self.page.opening(self.edits.accept) } else { "" };
         let (before, after) = text.split_at(text.find(opening)? + opening.len());
-        if has_entries && after.starts_with(['"', '{']) {
+        if has_entries && !self.has_lines && after.starts_with(['"', '{']) {
             self.entries.write_all(b",").ok()?;
         }
         self.entries.write_all(after.as_bytes()).ok()?;

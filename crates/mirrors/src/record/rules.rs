@@ -134,7 +134,7 @@ impl PageEdits {
     }
 }
 
-/// A package's index page, which lists its versions and files: a PyPI project page or an npm package document.
+/// A package's index page, which lists its versions and files, such as a PyPI project page or an npm package document.
 ///
 /// It holds what it reads in memory, so a `PageWriter` gives it only an excerpt, and passes the other entries by it.
 pub trait PackagePage: Send {
@@ -159,14 +159,16 @@ pub trait PackagePage: Send {
     ) -> bool;
 
     /// Removes the files whose link `should_retain` rejects. `should_retain` is not called for a removed file's companions, such as its
-    /// `.metadata` file.
-    fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool);
+    /// `.metadata` file. A page that holds only the entries of its excerpt has nothing to remove.
+    fn retain(&mut self, _should_retain: &mut dyn FnMut(&str) -> bool) {}
 
     /// Notes that the page lists `entry`, and returns its text, which follows that of the last passed entry. `None` leaves it out.
     fn pass(&mut self, entry: PageEntry<'_>, edits: &PageEdits) -> Option<Vec<u8>>;
 
     /// The text in the rendered page after which the passed entries belong.
-    fn opening(&self, accept: &str) -> &'static str;
+    fn opening(&self, _accept: &str) -> &'static str {
+        ""
+    }
 
     /// The link of the companion that the file at `link` may have.
     fn companion(&self, _link: &str) -> Option<String> {
@@ -174,7 +176,9 @@ pub trait PackagePage: Send {
     }
 
     /// Ends the edits. Returns whether the source cannot be sent as it is, even if no entry was added or removed.
-    fn complete(&mut self, edits: &PageEdits) -> bool;
+    fn complete(&mut self, _edits: &PageEdits) -> bool {
+        false
+    }
 
     /// Renders the page in a format that matches `accept`. Returns `None` if the requested version is not on the page.
     fn write(&self, accept: &str) -> Option<Response<String>>;

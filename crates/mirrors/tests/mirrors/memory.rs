@@ -64,7 +64,7 @@ fn rewritten(kind: RecordKind, source: &[u8]) -> Option<Vec<u8>> {
     };
     let mut writer = PageWriter::new(kind, page, edits);
     source.chunks(MIB).for_each(|chunk| writer.push(chunk, |_| {}));
-    writer.end_source();
+    writer.end_source(|_| {});
     Some(writer.finish()?.into_body())
 }
 

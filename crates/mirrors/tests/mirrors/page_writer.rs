@@ -46,7 +46,7 @@ fn written(source: &str, edits: &PageEdits) -> Option<String> {
         for chunk in source.as_bytes().chunks(chunk_len) {
             writer.push(chunk, |_| {});
         }
-        writer.end_source();
+        writer.end_source(|_| {});
         let page = writer.finish()?;
         Some((
             read_to_string(GzDecoder::new(&page.body()[..])).unwrap(),

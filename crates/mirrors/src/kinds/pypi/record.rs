@@ -204,7 +204,7 @@ impl KindRules for PypiRules {
     }
 
     fn page_syntax(&self) -> PageSyntax {
-        PageSyntax { json_entry, html_entry }
+        PageSyntax { json_entry, html_entry, line_entry: None }
     }
 }
 

@@ -267,7 +267,8 @@ async fn write_page(
     sources: Vec<PageSource>,
     purpose: PagePurpose,
 ) -> Option<MadePage> {
-    let mut pass = PagePass { writer, purpose, links: String::new(), has_signed_links: false };
+    let links = SourceLinks { purpose, lines: String::new(), has_signed_link: false };
+    let mut pass = PagePass { writer, links };
     let mut versions = Vec::new();
     for source in sources {
         let is_web_page = is_html(source.headers()) == Some(true);
@@ -275,7 +276,7 @@ async fn write_page(
         (pass, version) = source.read(pass, PagePass::push).await?;
         versions.push(version);
         let task = spawn_blocking(move || {
-            pass.writer.end_source();
+            pass.writer.end_source(|link| pass.links.note(link));
             pass
         });
         pass = task.await.ok_or_log("a page cannot be parsed")?;
@@ -284,8 +285,8 @@ async fn write_page(
             return None;
         }
     }
-    let PagePass { writer, mut links, has_signed_links, .. } = pass;
-    links.shrink_to_fit();
+    let PagePass { writer, mut links } = pass;
+    links.lines.shrink_to_fit();
     let finish = move || {
         if purpose == PagePurpose::Online {
             for url in writer.republished_links() {
@@ -297,27 +298,35 @@ async fn write_page(
     let page = spawn_blocking(finish).await.ok_or_log("a page cannot be rendered")?;
     Some(MadePage {
         response: page.map(|page| page.map(Bytes::from)),
-        links,
+        links: links.lines,
         sources: versions,
-        expires_at: has_signed_links.then(|| Instant::now() + SIGNED_PAGE_LIFETIME),
+        expires_at: links.has_signed_link.then(|| Instant::now() + SIGNED_PAGE_LIFETIME),
     })
 }
 
 struct PagePass {
     writer: PageWriter,
+    links: SourceLinks,
+}
+
+struct SourceLinks {
     purpose: PagePurpose,
-    links: String,
-    has_signed_links: bool,
+    lines: String,
+    has_signed_link: bool,
 }
 
 impl PagePass {
     fn push(&mut self, chunk: &[u8]) {
-        self.writer.push(chunk, |link| {
-            self.has_signed_links |= link.contains('?');
-            if self.purpose == PagePurpose::Links {
-                self.links.extend([link, "\n"]);
-            }
-        });
+        self.writer.push(chunk, |link| self.links.note(link));
+    }
+}
+
+impl SourceLinks {
+    fn note(&mut self, link: &str) {
+        self.has_signed_link |= link.contains('?');
+        if self.purpose == PagePurpose::Links {
+            self.lines.extend([link, "\n"]);
+        }
     }
 }
 
