@@ -167,8 +167,9 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// If the path is the service's health check endpoint, returns a success response.
-    fn ping(&self, _path: &str) -> Option<Response<String>> {
+    /// The answer in place of a service that cannot be reached, for a path that is about no package, such as a health check. `url` is the
+    /// mirror's, with a trailing slash.
+    fn stand_in(&self, _path: &str, _url: &str) -> Option<Response<String>> {
         None
     }
 

@@ -202,7 +202,7 @@ impl Preset for Npm {
         })
     }
 
-    fn ping(&self, path: &str) -> Option<Response<String>> {
+    fn stand_in(&self, path: &str, _url: &str) -> Option<Response<String>> {
         (path == "-/ping").then(|| no_store_response(ACCEPT_FULL, "{}".to_owned()))
     }
 

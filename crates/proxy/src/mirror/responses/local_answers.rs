@@ -41,6 +41,13 @@ pub(crate) fn answer_without_origin(
     refuse(request, &message).ok()
 }
 
+/// Returns the answer that the kind of mirror has for `path` while its service cannot be reached.
+pub(crate) fn stand_in(request: &ProxyRequest, path: &str) -> Option<ProxyResponse> {
+    let preset = request.preset()?;
+    let response = preset.stand_in(path, &(request.node_url() + request.route_path()))?;
+    Some(local_response(request, preset, response, Reason::OwnAnswer))
+}
+
 /// Answers 403 in the form that the mirror's clients show.
 pub(crate) fn refuse(request: &ProxyRequest, message: &str) -> MirrorResult {
     let preset = request.preset().ok_or(ProxyError::NotStored)?;

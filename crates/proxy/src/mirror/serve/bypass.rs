@@ -22,7 +22,7 @@ use crate::mirror::lookup::{
     is_found, locate, login_of,
 };
 use crate::mirror::responses::{
-    HasOnlyXetHash, ResponseDependencies, as_client, finish, local_response, set_body,
+    HasOnlyXetHash, ResponseDependencies, as_client, finish, local_response, set_body, stand_in,
 };
 use crate::mirror::server_handle::{ServerHandle, Stage};
 use crate::ranges::content_range;
@@ -68,9 +68,9 @@ impl BypassHandler<'_> {
                 )
                 .await;
         }
-        if let Some(pong) = self.preset.ping(path) {
+        if let Some(response) = stand_in(self.client, path) {
             return self
-                .forward_or_substitute(async { Some(self.respond(pong)) }.boxed(), indicates_outage)
+                .forward_or_substitute(async { Some(response) }.boxed(), indicates_outage)
                 .await;
         }
         if let Some(request) = HubRequest::from_auth_check(self.preset, path) {

@@ -21,7 +21,7 @@ use crate::mirror::lookup::{
     ResourceLookup, SUBSTITUTE_DELAY, indicates_outage, is_valid_for_all_clients,
 };
 use crate::mirror::package::{PackagePages, PageCaches, RecordedPackage};
-use crate::mirror::responses::{GeneratedFromList, ResponseDependencies, local_response};
+use crate::mirror::responses::{GeneratedFromList, ResponseDependencies, local_response, stand_in};
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
 use crate::reason::Reason;
@@ -30,7 +30,7 @@ use crate::upstream::{OriginError, StatusClass};
 
 /// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
 /// stale response.
-const SUBSTITUTES: [Substitute; 8] = [
+const SUBSTITUTES: [Substitute; 9] = [
     Substitute::Record,
     Substitute::OtherRevision,
     Substitute::OtherFormat,
@@ -38,6 +38,7 @@ const SUBSTITUTES: [Substitute; 8] = [
     Substitute::Alternative,
     Substitute::Alias,
     Substitute::NoRepository,
+    Substitute::StandIn,
     Substitute::Absent,
 ];
 
@@ -60,6 +61,9 @@ pub(crate) enum Substitute {
     /// A 404 for an `OWNER/NAME` repository that is really a path inside a model. For example, `HfFileSystem` first requests
     /// `gpt2/config.json` as a repository, and tries the model `gpt2` only after a 404.
     NoRepository,
+    /// What the kind of mirror makes up for a document that is about no package. Clients may store it, so in an outage it is sent only if a
+    /// kept version needs it.
+    StandIn,
     /// A 404 instead of a 504, because clients continue after a 404 but give up after a 504. An offline node sends it for an uncached
     /// package page or image signature. In an outage, it is also sent for a signature that a record lacks.
     Absent,
@@ -327,6 +331,7 @@ impl<'a> Substitutes<'a> {
                 self.model().reader().not_found_if_entry(&self.model().hub_request()?).await
             }
             .boxed(),
+            (Substitute::StandIn, Outage) => async { self.stand_in() }.map(mark).boxed(),
             (Substitute::Absent, Outage) if self.lookup.client_request.is_offline() => {
                 async { self.not_found_if_absent(&OriginError::Offline.to_string()).await }.boxed()
             }
@@ -355,6 +360,15 @@ impl<'a> Substitutes<'a> {
                 .await
                 .ok()?,
         }
+    }
+
+    fn stand_in(&self) -> Option<ProxyResponse> {
+        let request = self.lookup.client_request;
+        let located = &self.lookup.mirror_request.located;
+        let response = stand_in(request, &located.place.path)?;
+        let is_needed =
+            request.is_offline() || self.lookup.entries.store.is_kept_anywhere(&located.target.key);
+        is_needed.then_some(response)
     }
 
     async fn stored_for_anonymous(&self) -> Option<ProxyResponse> {
