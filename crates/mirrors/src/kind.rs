@@ -3,7 +3,8 @@ use std::iter::once;
 
 use serde::{Deserialize, Serialize};
 
-/// The mirror kinds for which the node records artifact versions and their files.
+/// The mirror kinds for which the node records artifact versions and their files. A new one goes last, because members tell each other how
+/// many they know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RecordKind {
@@ -61,6 +62,14 @@ impl RecordKind {
         Docker => ("docker", "IMAGE", "[:TAG|@DIGEST]"),
         PyPi => ("pypi", "PROJECT", "[@VERSION]"),
         Npm => ("npm", "PACKAGE", "[@VERSION]"),
+    }
+
+    /// How many kinds every release with records knows.
+    pub const ORIGINAL_COUNT: usize = 4;
+
+    /// Whether a release that knows `count` kinds can read the records of this one.
+    pub fn is_among_first(self, count: usize) -> bool {
+        (self as usize) < count
     }
 
     /// Lists the prefixes of all kinds for a message, as in `pypi: and npm:`.

@@ -27,7 +27,6 @@ const MANIFEST_TYPES: [&str; 4] =
     [OCI_MANIFEST, OCI_INDEX, "application/vnd.docker.distribution.manifest.v2+json", DOCKER_LIST];
 /// The prefix of Straightway's media types.
 const VENDOR_TYPE_PREFIX: &str = "application/vnd.straightway.";
-pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
 /// The config media type of a model that was imported from a local folder and does not exist upstream. The separate type makes older
 /// releases reject the bundle instead of requesting the model from the upstream service.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
@@ -95,6 +94,12 @@ pub(super) struct LayoutReader {
     /// document is a manifest.
     documents_by_digest: BTreeMap<String, (usize, Option<ImageParts>)>,
     total_bytes: u64,
+}
+
+/// The config media type of a service's version. A later kind has its own, so that an older release asks for an upgrade.
+pub(super) fn config_type_of(kind: RecordKind) -> String {
+    let name = if kind.is_among_first(RecordKind::ORIGINAL_COUNT) { "config" } else { kind.name() };
+    format!("{VENDOR_TYPE_PREFIX}{name}.v1+json")
 }
 
 /// Checks that the `oci-layout` file declares a supported layout version (1.x).
@@ -223,7 +228,9 @@ impl ImageParts {
         let blobs = [manifest.config()].into_iter().chain(layers()).map(blob_of);
         parts.blobs = blobs.collect::<Result<_, _>>()?;
         let config_type = manifest.config().media_type().to_string();
-        if [CONFIG_TYPE, OWN_MODEL_TYPE, OWN_PACKAGE_TYPE].contains(&config_type.as_str()) {
+        if [OWN_MODEL_TYPE, OWN_PACKAGE_TYPE].contains(&config_type.as_str())
+            || RecordKind::ALL.iter().any(|kind| config_type == config_type_of(*kind))
+        {
             let title = |layer| annotation(layer, ANNOTATION_TITLE).unwrap_or_default().to_owned();
             parts.titles = Some(layers().map(title).collect());
         } else if config_type.starts_with(VENDOR_TYPE_PREFIX) {

@@ -14,8 +14,8 @@ use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
 use super::images::full_name;
 use super::layout::{
-    ABSENT_ANNOTATION, BundleContents, CONFIG_TYPE, ImportMode, OMITTED_ANNOTATION, OWN_MODEL_TYPE,
-    OWN_PACKAGE_TYPE,
+    ABSENT_ANNOTATION, BundleContents, ImportMode, OMITTED_ANNOTATION, OWN_MODEL_TYPE,
+    OWN_PACKAGE_TYPE, config_type_of,
 };
 use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
@@ -73,7 +73,7 @@ impl LayoutWriter {
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))
         });
         let config_type = match artifact.kind.family() {
-            _ if !artifact.is_own => CONFIG_TYPE,
+            _ if !artifact.is_own => &config_type_of(artifact.kind),
             Family::Hub => OWN_MODEL_TYPE,
             Family::Package(_) | Family::Image => OWN_PACKAGE_TYPE,
         };
