@@ -179,6 +179,9 @@ pub struct LedgerStatus {
     /// Whether its release can apply a purge that spares own versions.
     #[serde(default)]
     pub(crate) spares_own: bool,
+    /// How many kinds of record its release knows, or 0 for only the original ones.
+    #[serde(default)]
+    pub(crate) record_kinds: usize,
 }
 
 /// A ledger snapshot that an up-to-date member sends to a member that is catching up.

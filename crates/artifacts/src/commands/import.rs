@@ -20,8 +20,7 @@ use super::evicted::EvictedVersions;
 use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
 use crate::bundle::{
-    BlobSource, BundleRepair, ImportAccess, ImportReport, ListedBundle, OpenBundle,
-    RecordWithMirror, repository_of,
+    BlobSource, BundleRepair, ImportAccess, ImportReport, ListedBundle, OpenBundle, repository_of,
 };
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
@@ -29,7 +28,7 @@ use crate::keep::{
     CommandLease, IncompleteBodyPolicy, Keeps, Leases, Leftovers, ResolvedPaths, WantedPaths,
     resolve,
 };
-use crate::ledger::{Requester, SiteLedger};
+use crate::ledger::{ReleaseFeature, Requester, SiteLedger};
 use crate::proxy_slot::ProxySlot;
 use crate::warm::KeepDuration;
 
@@ -224,12 +223,10 @@ impl Importer {
         }
         let opening = listed.open(proxy, &self.access, operator, skips_missing, is_trusted);
         let mut bundle = Box::pin(opening).await?;
-        let needs_new_release =
-            |(_, record): &RecordWithMirror| record.is_own && record.kind.family() != Family::Hub;
-        if mode == ImportMode::Artifacts && bundle.artifacts.iter().any(needs_new_release) {
-            self.ledger.require_own_packages().await?;
-        }
         if mode == ImportMode::Artifacts {
+            let features =
+                bundle.artifacts.iter().map(|(_, record)| ReleaseFeature::of_record(record));
+            self.ledger.require(features.max().flatten()).await?;
             let ledger = self.ledger.read();
             own::reconcile(&ledger, &mut bundle.artifacts)?;
             let new_keys = own::unpublished_keys(&ledger, &bundle.artifacts);

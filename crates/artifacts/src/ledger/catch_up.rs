@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use straightway_cluster::ClusterError;
 use straightway_ledger::{Action, Change, ChangeStamp, Command, Effects, LeaseId, Ledger};
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
 use tokio::time::{Instant, timeout_at};
@@ -121,6 +122,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
         time_ms: now_ms(),
         has_own_packages: true,
         spares_own: true,
+        record_kinds: RecordKind::ALL.len(),
     }
 }
 
@@ -426,6 +428,7 @@ mod tests {
             time_ms: 0,
             has_own_packages: true,
             spares_own: true,
+            record_kinds: RecordKind::ALL.len(),
         };
         let peer = |sync_state, rank| Reported(status(sync_state, rank));
         for (what, sync_state, rank, was_current, first, third, step) in [

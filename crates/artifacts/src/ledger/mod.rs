@@ -14,6 +14,7 @@
 //! | `protection.rs`, `discards.rs`, `by_name.rs` | the keys that the cache must not evict, and those that it must drop |
 //! | `own_files.rs` | how a purge leaves the files of own versions in the cache |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
+//! | `feature.rs` | what a change needs of every member's release |
 //! | `watermark.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
 //! | `expected.rs`, `note.rs`, `noting.rs` | the note apart from the caches, by which a start notices a missing or older ledger |
 //! | `requester.rs` | who has asked for a change |
@@ -31,6 +32,7 @@ mod damage;
 mod discards;
 mod entry;
 mod expected;
+mod feature;
 mod files;
 mod follower;
 mod found;
@@ -54,6 +56,7 @@ pub(crate) use damage::LEDGER_STEM;
 pub use damage::{LOST_LEDGER_ADVICE, fsck};
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub use expected::UnexpectedLedger;
+pub(crate) use feature::ReleaseFeature;
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
 pub(crate) use history::{may_concern_mirror, purge_note};

@@ -21,6 +21,7 @@ use super::by_name::UnnamedBlobs;
 use super::catch_up::{self, MemberLedger, PeerLedgerStatus};
 use super::copy::{LedgerCopy, log_write_failure};
 use super::expected::ExpectedLedgers;
+use super::feature::ReleaseFeature;
 use super::follower::LogFollower;
 use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
@@ -296,6 +297,7 @@ impl SiteLedger {
             return write_task.await.map_err(|_| KeepError::STOPPING)?;
         };
         self.require_current().await?;
+        self.require(ReleaseFeature::of_action(&change.action)).await?;
         Box::pin(member.commit(change)).await
     }
 
@@ -326,7 +328,7 @@ impl SiteLedger {
     }
 
     /// Whether each other member that answers has a status that passes `is_fit`.
-    pub(crate) async fn are_peers(&self, is_fit: fn(&LedgerStatus) -> bool) -> bool {
+    pub(crate) async fn are_peers(&self, is_fit: impl Fn(&LedgerStatus) -> bool) -> bool {
         let Some(member) = self.member() else { return true };
         let is_unfit = |(_, peer): &(_, _)| matches!(peer, PeerLedgerStatus::Reported(status) if !is_fit(status));
         !member.peer_statuses().await.iter().any(is_unfit)
@@ -406,14 +408,12 @@ impl SiteLedger {
             .ok_or(BEHIND_ERROR)
     }
 
-    /// Fails if a member runs a release that would ask the service for an own image or package.
-    pub(crate) async fn require_own_packages(&self) -> Result<(), KeepError> {
-        if !self.are_peers(|status| status.has_own_packages).await {
-            return Err(KeepError::Busy(
-                "own images and packages cannot be imported until all members run this release; upgrade the others",
-            ));
+    /// Fails if a member that answers runs a release without the `needed` feature.
+    pub(crate) async fn require(&self, needed: Option<ReleaseFeature>) -> Result<(), KeepError> {
+        match needed {
+            Some(it) if !self.are_peers(|status| it.is_in(status)).await => Err(it.error()),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Returns the wall-clock times of all reachable members in milliseconds, sorted. Callers use the median, so that one wrong clock does

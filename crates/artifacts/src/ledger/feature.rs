@@ -1,0 +1,54 @@
+//! [`ReleaseFeature`]: what all members must know before a cluster stores something.
+use straightway_ledger::{Action, Command};
+use straightway_mirrors::Family;
+use straightway_mirrors::record::{ArtifactRecord, RecordKind};
+
+use crate::cluster::LedgerStatus;
+use crate::error::KeepError;
+
+/// Something that the first release with a ledger lacks. A release that has one feature has all the lower ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ReleaseFeature {
+    /// Without it, a member would ask the service for an own image or package.
+    OwnPackages,
+    /// Without it, a member would hold the files of this kind, and leave them out of its pages and backups.
+    Records(RecordKind),
+}
+
+impl ReleaseFeature {
+    pub(crate) fn of_record(record: &ArtifactRecord) -> Option<Self> {
+        let is_own_package = record.is_own && record.kind.family() != Family::Hub;
+        Self::of_kind(record.kind).or(is_own_package.then_some(Self::OwnPackages))
+    }
+
+    pub(super) fn of_action(action: &Action) -> Option<Self> {
+        let Action::Commit(_, Command::Add { additions, .. }) = action else { return None };
+        let recorded = additions.iter().filter(|addition| !addition.records.is_empty());
+        let kinds = recorded
+            .filter_map(|addition| RecordKind::of(&addition.item.repository()?.mirror.kind));
+        Self::of_kind(kinds.max()?)
+    }
+
+    fn of_kind(kind: RecordKind) -> Option<Self> {
+        (!kind.is_among_first(RecordKind::ORIGINAL_COUNT)).then_some(Self::Records(kind))
+    }
+
+    pub(super) fn is_in(self, status: &LedgerStatus) -> bool {
+        match self {
+            Self::OwnPackages => status.has_own_packages,
+            Self::Records(kind) => kind.is_among_first(status.record_kinds),
+        }
+    }
+
+    pub(super) fn error(self) -> KeepError {
+        match self {
+            Self::OwnPackages => KeepError::Busy(
+                "own images and packages cannot be imported until all members run this release; upgrade the others",
+            ),
+            Self::Records(kind) => KeepError::Conflict(format!(
+                "{}: names cannot be kept or imported until all members run this release; upgrade the others",
+                kind.name()
+            )),
+        }
+    }
+}
