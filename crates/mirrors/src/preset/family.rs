@@ -164,6 +164,11 @@ impl Family {
         self.package()?.uploads()
     }
 
+    /// Whether a team can have names of its own at such a mirror.
+    pub fn takes_own_names(self) -> bool {
+        self.package().is_none_or(|kind| kind.uploads().is_some())
+    }
+
     /// The usual folder of the index, if a mirror may have several.
     pub fn index_folder(self) -> Option<&'static str> {
         self.package()?.index_folder()

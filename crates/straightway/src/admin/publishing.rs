@@ -52,8 +52,7 @@ impl PublishingRoom {
 /// Whether package managers can publish at the node. Their uploads wait in the data directory.
 pub(super) fn takes_uploads(node: &NodeState) -> bool {
     has_route(node, |route| {
-        route.has_own_names()
-            && route.family().and_then(|family| family.package()?.stored_kind()).is_some()
+        route.has_own_names() && route.family().is_some_and(|family| family.uploads().is_some())
     })
 }
 

@@ -40,7 +40,7 @@ fn shared_origin_warnings(settings: &Settings) -> Vec<(&'static str, String)> {
             let stricter = &routes[position];
             let Some(mirror) = &stricter.mirror else { continue };
             let has_own_names = mirror.rules.as_ref().is_some_and(|rules| !rules.own.is_empty());
-            if mirror.preset.record_kind().is_some()
+            if mirror.preset.family().takes_own_names()
                 && (has_own_names || stricter.credentials.is_none())
                 && route.shares_origin_with(stricter)
             {

@@ -62,7 +62,7 @@ pub(super) fn read_own_names(
 ) {
     let patterns = read_patterns(route, "own_names", RouteSettings::name_pattern, value, found);
     let Some(mirror) = route.mirror.as_ref().filter(|_| !patterns.is_empty()) else { return };
-    if mirror.preset.record_kind().is_none() {
+    if !mirror.preset.family().takes_own_names() {
         let message = "own_names needs a mirror of the kind huggingface, docker, pypi or npm; use deny to keep a name from another one";
         found.add_error(&value.span(), message);
     }
