@@ -80,10 +80,9 @@ mod tests {
     }
 
     #[test]
-    fn the_page_knows_each_kind_of_package() {
-        let packages = RecordKind::ALL.iter().filter(|kind| kind.family().is_package());
-        let mut names: Vec<_> = packages.map(|kind| kind.name()).collect();
-        names.sort_unstable();
+    fn the_page_knows_each_kind_that_is_no_package() {
+        let others = RecordKind::ALL.iter().filter(|kind| !kind.family().is_package());
+        let names: Vec<_> = others.map(|kind| kind.name()).collect();
         let pattern = format!("/^({}):/", names.join("|"));
         assert!(include_str!("dashboard/warm.js").contains(&pattern), "write {pattern} in warm.js");
     }

@@ -75,7 +75,7 @@ export function actions(artifact) {
 
 // The job that keeps a version requests all its files, so offline it fails unless they are stored. Even a complete package may lack
 // some, such as the wheels of other platforms.
-const canKeep = (artifact) => !artifact.offline || (artifact.complete && !artifact.omitted_files && !/^(npm|pypi):/.test(artifact.name));
+const canKeep = (artifact) => !artifact.offline || (artifact.complete && !artifact.omitted_files && /^(huggingface|docker):/.test(artifact.name));
 
 function confirmKeep(artifact) {
   const sentences = [
