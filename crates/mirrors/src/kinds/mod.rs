@@ -23,7 +23,7 @@ pub static PRESETS: [&dyn Preset; 10] = [
     &github::GitHub,
     &pypi::preset::PyPi,
     &npm::preset::Npm,
-    &crates::Crates,
+    &crates::preset::Crates,
     &go::Go,
     &maven::Maven,
     &conda::Conda,

@@ -1,44 +1,22 @@
 //! The preset for Cargo's sparse registries.
 //!
 //! The node rewrites `config.json` so that downloads go to the node. It finds the real download URLs in the origin's `config.json`.
-use serde::Deserialize;
-
+use super::paths::{DOWNLOAD_PREFIX, index_path, is_valid_name, parse_download_path};
+use super::table::{add_release, add_template, search_checksum, search_link};
 use crate::client_setup::{ClientSetup, ClientToken};
-use crate::digest::Digest;
 use crate::document::Rewrite;
 use crate::document::parse_bounded;
 use crate::path::percent_decode;
 use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
-use crate::releases::{
-    IndexEntry, IndexPath, IndexReader, NewRow, ReleaseTable, Search, scan_document, scan_lines,
-};
+use crate::releases::{IndexPath, IndexReader, Search, scan_document, scan_lines};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, PathAction};
 
 const CONFIG: &str = "config.json";
-/// The mirror-relative path prefix for crate downloads. Cargo appends `/NAME/VERSION/download`.
-const DOWNLOAD_PREFIX: &str = "-/crates";
-/// Maximum length in bytes of a crate name or version. Together with the limit on the `dl` template, this bounds the length of a download
-/// URL.
-const MAX_WORD_BYTES: usize = 256;
-const MAX_TEMPLATE_BYTES: usize = 2048;
+
 #[derive(Debug)]
-pub(super) struct Crates;
-
-#[derive(Deserialize)]
-struct Config {
-    dl: String,
-    #[serde(rename = "auth-required")]
-    needs_login: Option<bool>,
-}
-
-/// A line of an index file.
-#[derive(Deserialize)]
-struct Release {
-    vers: String,
-    cksum: String,
-}
+pub(crate) struct Crates;
 
 impl PackageKind for Crates {
     fn index_paths(&self, path: &str) -> Vec<IndexPath> {
@@ -159,86 +137,4 @@ impl Preset for Crates {
         fields.extend(is_required.then(|| ("auth-required".to_owned(), true.into())));
         Some(config.to_string())
     }
-}
-
-/// Makes a row by version, with the checksum.
-fn add_release(line: &[u8], table: &mut ReleaseTable) {
-    if let Ok(Release { vers, cksum }) = serde_json::from_slice(line) {
-        table.add_row(&NewRow { key: &vers, digest: &cksum, ..NewRow::default() });
-    }
-}
-
-/// Makes the one row of `config.json`, whose link is the template of all downloads.
-fn add_template(config: &[u8], table: &mut ReleaseTable) {
-    if let Ok(Config { dl: template, needs_login }) = serde_json::from_slice(config)
-        && template.len() <= MAX_TEMPLATE_BYTES
-    {
-        table.links_need_login = needs_login == Some(true);
-        table.add_row(&NewRow { link: &template, ..NewRow::default() });
-    }
-}
-
-/// Finds the checksum of a version in the index file of its crate.
-fn search_checksum(version: String) -> Search {
-    Search::new(move |table, _| {
-        Some(IndexEntry::new(None, table.rows_with_key(&version).next()?.digest()))
-    })
-}
-
-/// Makes the link of a version whose checksum is known.
-fn search_link(name: String, version: String) -> Search {
-    Search::new(move |table, entry| {
-        let template = table.rows().next()?.link().unwrap_or_default();
-        Some(IndexEntry {
-            link: Some(build_download_url(&template, &name, &version, entry.digest.as_ref()?)),
-            digest: None,
-            needs_login: table.links_need_login,
-        })
-    })
-}
-
-/// Parses `-/crates/NAME/VERSION/download` into the crate name and version.
-fn parse_download_path(path: &str) -> Option<(String, String)> {
-    let rest = path.strip_prefix(DOWNLOAD_PREFIX)?.strip_prefix('/')?.strip_suffix("/download")?;
-    let (name, version) = rest.split_once('/')?;
-    let version = percent_decode(version);
-    let is_version = version.len() <= MAX_WORD_BYTES
-        && version.starts_with(|first: char| first.is_ascii_digit())
-        && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte));
-    (is_valid_name(name) && is_version).then(|| (name.to_owned(), version.into_owned()))
-}
-
-fn is_valid_name(text: &str) -> bool {
-    (1..=MAX_WORD_BYTES).contains(&text.len())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-}
-
-/// Returns a crate's directory prefix in the index, such as `se/rd` for `serde`.
-fn index_prefix(name: &str) -> String {
-    match name.len() {
-        len @ ..=2 => len.to_string(),
-        3 => format!("3/{}", &name[..1]),
-        _ => format!("{}/{}", &name[..2], &name[2..4]),
-    }
-}
-
-fn index_path(name: &str) -> String {
-    format!("{}/{name}", index_prefix(name)).to_ascii_lowercase()
-}
-
-/// Builds a download URL by expanding the placeholders in the registry's `dl` template, as cargo does.
-fn build_download_url(template: &str, name: &str, version: &str, digest: &Digest) -> String {
-    let placeholders = [
-        ("{crate}", name.to_owned()),
-        ("{version}", version.to_owned()),
-        ("{prefix}", index_prefix(name)),
-        ("{lowerprefix}", index_prefix(name).to_ascii_lowercase()),
-        ("{sha256-checksum}", digest.hex()),
-    ];
-    if !placeholders.iter().any(|(placeholder, _)| template.contains(placeholder)) {
-        return format!("{}/{name}/{version}/download", template.trim_end_matches('/'));
-    }
-    placeholders
-        .iter()
-        .fold(template.to_owned(), |link, (placeholder, value)| link.replace(placeholder, value))
 }

@@ -1,0 +1,4 @@
+//! Cargo's sparse registries.
+mod paths;
+pub(crate) mod preset;
+mod table;
