@@ -14,10 +14,10 @@ use percent_encoding::percent_decode_str;
 pub use self::family::{Family, InstallRules, PackageKind};
 pub use self::name::ArtifactName;
 pub use self::release_rules::{PathRole, ReleaseRules};
-pub(crate) use self::selection::order_by_key;
 pub use self::selection::{
     DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection, WantedVersion,
 };
+pub(crate) use self::selection::{order_by_key, semantic_rank};
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::Digest;
 use crate::document::RepodataFormat;

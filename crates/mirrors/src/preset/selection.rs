@@ -82,3 +82,9 @@ pub(crate) fn order_by_key<K: Ord>(versions: &[&str], key_of: impl Fn(&str) -> K
     order.sort_by_cached_key(|position| key_of(versions[*position]));
     order
 }
+
+/// The key that orders semantic versions with every release above all pre-releases, and malformed versions lowest.
+pub(crate) fn semantic_rank(version: &str) -> Option<(bool, semver::Version)> {
+    let version = semver::Version::parse(version).ok()?;
+    Some((version.pre.is_empty(), version))
+}

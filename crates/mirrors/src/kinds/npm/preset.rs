@@ -17,6 +17,7 @@ use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
     Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError,
     Selection, UpstreamLocation, WantedVersion, forbidden, no_store_response, order_by_key,
+    semantic_rank,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
@@ -101,10 +102,7 @@ impl PackageKind for Npm {
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {
-        order_by_key(versions, |version| {
-            let version = semver::Version::parse(version).ok()?;
-            Some((version.pre.is_empty(), version))
-        })
+        order_by_key(versions, semantic_rank)
     }
 
     fn default_tag(&self) -> Option<&'static str> {
