@@ -16,6 +16,8 @@ pub enum RecordKind {
     PyPi,
     /// Packages of npm.
     Npm,
+    /// Crates of cargo.
+    Crates,
 }
 
 /// How help and messages show the names that begin with one prefix.
@@ -62,6 +64,7 @@ impl RecordKind {
         Docker => ("docker", "IMAGE", "[:TAG|@DIGEST]"),
         PyPi => ("pypi", "PROJECT", "[@VERSION]"),
         Npm => ("npm", "PACKAGE", "[@VERSION]"),
+        Crates => ("crates", "NAME", "[@VERSION]"),
     }
 
     /// How many kinds every release with records knows.
@@ -118,18 +121,21 @@ mod tests {
 
     #[test]
     fn messages_list_every_kind() {
-        assert_eq!(RecordKind::list_prefixes(), "huggingface:, docker:, ollama:, pypi: and npm:");
+        assert_eq!(
+            RecordKind::list_prefixes(),
+            "huggingface:, docker:, ollama:, pypi:, npm: and crates:"
+        );
         assert_eq!(
             RecordKind::list_names(),
-            "huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE"
+            "huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT, npm:PACKAGE or crates:NAME"
         );
         assert_eq!(
             RecordKind::list_names_without_aliases(),
-            "huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT or npm:PACKAGE"
+            "huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT, npm:PACKAGE or crates:NAME"
         );
         assert_eq!(
             RecordKind::list_names_with_versions(),
-            "huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION] or npm:PACKAGE[@VERSION]"
+            "huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION], npm:PACKAGE[@VERSION] or crates:NAME[@VERSION]"
         );
     }
 }

@@ -43,6 +43,7 @@ impl RecordKind {
             Self::Docker => &oci::preset::Docker,
             Self::PyPi => &pypi::preset::PyPi,
             Self::Npm => &npm::preset::Npm,
+            Self::Crates => &crates::preset::Crates,
         }
     }
 
@@ -53,6 +54,7 @@ impl RecordKind {
             Self::Docker => &oci::record::ImageRules,
             Self::PyPi => &pypi::record::PypiRules,
             Self::Npm => &npm::record::NpmRules,
+            Self::Crates => &crates::record::CrateRules,
         }
     }
 

@@ -310,6 +310,23 @@ fn an_update_has_the_files_that_a_partial_bundle_lacks_and_earlier_programs_refu
 }
 
 #[test]
+fn only_a_later_kind_has_a_media_type_that_earlier_releases_refuse() {
+    for (kind, file, media_type) in [
+        (RecordKind::Npm, file("a-1.0.0.tgz", b"a", Algorithm::Sha512), "config"),
+        (RecordKind::Crates, file("A-1.0.0.crate", b"a", Algorithm::Sha256), "crates"),
+    ] {
+        let record = artifact(kind, "a", "1.0.0", vec![file]);
+        let bundle = contents(record.clone()).unwrap();
+        let manifest: Value = serde_json::from_slice(&bundle.documents[0].1).unwrap();
+        assert_eq!(
+            manifest["config"]["mediaType"],
+            format!("application/vnd.straightway.{media_type}.v1+json")
+        );
+        assert_eq!(bundle.artifacts, [record]);
+    }
+}
+
+#[test]
 fn a_long_list_has_all_files_and_folders() {
     let files = (0..1500).map(|number| (format!("data/{number}"), Vec::new())).collect();
     let question = HubQuery::Tree { folder: String::new(), is_recursive: true };

@@ -5,6 +5,7 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::fs;
 
+use sha2::{Digest as _, Sha256};
 use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::random_bytes;
 
@@ -289,6 +290,45 @@ fn members_of_both_releases_agree_on_what_a_purge_or_keep_leaves_of_an_own_versi
     site.settle();
     assert_agreement(&site, 1);
     site.assert_not_served(None, &public.releases);
+}
+
+#[test]
+fn crates_wait_for_the_last_member_that_answers() {
+    const INDEX: &str = "/crates/de/mo/demo";
+    let Some(previous) = previous_release() else { return };
+    let registry = Origin::answering(|_| Reply::ok("crate"));
+    let config = serde_json::json!({ "dl": format!("{}/files", registry.url()) });
+    let checksum = data_encoding::HEXLOWER.encode(&Sha256::digest("crate"));
+    let row = serde_json::json!({ "name": "demo", "vers": "1.0.0", "cksum": checksum });
+    for (path, body) in [("/config.json", config), ("/de/mo/demo", row.clone())] {
+        registry.decides(path, move |_| Reply::ok(body.to_string()));
+    }
+    let routes = format!("[[route]]\nmirror = 'crates'\norigin = '{}'\n", registry.url());
+    let mut site = mixed_site(previous, &routes, &[]);
+    let keep = ["warm", "--keep", "forever", "crates:demo"];
+    let refusal = printed(&site.nodes.cli(NEW, &keep));
+    assert!(refusal.contains("until all members run this release"), "{refusal}");
+    assert!(site.keeps(NEW, "").is_empty());
+
+    // The last old member is away, and holds the keep when it returns.
+    upgrade(&mut site.nodes, 1);
+    site.settle();
+    site.nodes.kill(OLD);
+    site.settle();
+    site.run(NEW, &keep);
+    site.nodes.restart(OLD);
+    site.settle();
+    site.wait_for_all_replicas();
+    assert_eq!(site.keeps(OLD, "").len(), 1);
+    let bundle = site.nodes.folder.path().join("crates.tar").display().to_string();
+    site.run(NEW, &["export", "--kept", "-o", &bundle]);
+    let refusal = printed(&site.nodes.cli(OLD, &["import", &bundle]));
+    assert!(refusal.contains("upgrade the program"), "{refusal}");
+
+    upgrade(&mut site.nodes, OLD);
+    site.settle();
+    site.run(OLD, &["verify", "crates:demo"]);
+    assert_eq!(site.nodes.get(OLD, INDEX, &[]).json(), row);
 }
 
 #[test]

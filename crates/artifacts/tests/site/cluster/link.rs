@@ -51,6 +51,8 @@ pub(crate) struct Network {
     pub(crate) drops_requests: AtomicBool,
     /// Whether a bit flips in each long piece of an HTTP request's body between members.
     pub(crate) damages_uploads: AtomicBool,
+    /// Whether each member tells the others that it knows only the original kinds of record.
+    pub(crate) hides_later_kinds: AtomicBool,
     /// What happens to the next message.
     pub(crate) next_fate: Mutex<Fate>,
     random: Mutex<Random>,
@@ -93,6 +95,7 @@ impl Network {
             holds_work: watch::Sender::new(None),
             drops_requests: AtomicBool::new(false),
             damages_uploads: AtomicBool::new(false),
+            hides_later_kinds: AtomicBool::new(false),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         }
@@ -244,7 +247,14 @@ impl SimulatedLink {
         let answering = runtime.spawn(async move {
             receiver.handle_call(call).await.map(|answer| sent_by_task(answer, &network))
         });
-        let answer = answering.await.map_err(|_| UNREACHABLE)?;
+        let mut answer = answering.await.map_err(|_| UNREACHABLE)?;
+        if let Ok(MemberAnswer::LedgerStatus(status)) = &mut answer
+            && self.network.hides_later_kinds.load(Ordering::Relaxed)
+        {
+            let mut fields = serde_json::json!(status);
+            fields.as_object_mut().expect("an object").remove("record_kinds");
+            *status = serde_json::from_value(fields).expect("a status");
+        }
         if matches!(answer, Ok(MemberAnswer::Holdings(_))) {
             let mut hold = self.network.holds_lists_for.subscribe();
             drop(hold.wait_for(|member| *member != Some(self.id)).await);

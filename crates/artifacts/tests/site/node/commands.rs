@@ -81,7 +81,7 @@ impl Bundle {
     }
 }
 
-type CommandResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub(crate) type CommandResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 impl Node {
     /// `bundle` is that of an import.
@@ -271,21 +271,9 @@ impl Node {
                     (folder, json!({ "version": version.revision() }))
                 };
                 let packages: Value = target.versions().into_iter().map(entry).collect();
-                let text = json!({ "lockfileVersion": 3, "packages": packages }).to_string();
-                let machines = Platform::machines(&[], &[])?;
-                let no_includes = |_: &Path| Err(String::new());
-                let lock = LockFormat::of(&text).ok_or("no lock")?.read(
-                    Path::new("package-lock.json"),
-                    &text,
-                    &machines,
-                    &no_includes,
-                )?;
-                return Ok(lock
-                    .packages
-                    .into_iter()
-                    .map(Box::new)
-                    .map(WarmTarget::Locked)
-                    .collect());
+                return targets_in(
+                    &json!({ "lockfileVersion": 3, "packages": packages }).to_string(),
+                );
             }
         };
         Ok(vec![WarmTarget::read(&name, self)?])
@@ -394,6 +382,14 @@ impl Node {
         }
         Ok(Bundle { bytes: bytes.into(), files, versions })
     }
+}
+
+pub(crate) fn targets_in(lock: &str) -> CommandResult<Vec<WarmTarget>> {
+    let machines = Platform::machines(&[], &[])?;
+    let no_includes = |_: &Path| Err(String::new());
+    let format = LockFormat::of(lock).ok_or("no lock")?;
+    let packages = format.read(Path::new("lock"), lock, &machines, &no_includes)?.packages;
+    Ok(packages.into_iter().map(Box::new).map(WarmTarget::Locked).collect())
 }
 
 fn import_request(time: Option<HoldTime>) -> ImportRequest<'static> {

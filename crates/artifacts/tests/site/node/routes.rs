@@ -10,6 +10,7 @@ use straightway_proxy::route::{AgeLimit, HostHeader, MinAge, NoProxy, RouteSetti
 use straightway_proxy::route_tls;
 
 use crate::scenario::setting::Setting;
+use crate::world::crates::CARGO_PATH;
 use crate::world::releases::TEAM;
 use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN};
 
@@ -35,7 +36,8 @@ impl MirrorSettings {
             return Vec::new();
         }
         let python = self.edits.contains(&Setting::PythonMirror).then_some("pypi");
-        let kinds: Vec<_> = ["huggingface", "docker", "npm"].into_iter().chain(python).collect();
+        let cargo = self.edits.contains(&Setting::CargoMirror).then_some("crates");
+        let kinds = ["huggingface", "docker", "npm"].into_iter().chain(python).chain(cargo);
         let mut routes = Vec::new();
         for kind in kinds {
             // It comes first, because the keys of an origin are attributed to its first mirror.
@@ -63,6 +65,7 @@ impl MirrorSettings {
         let preset = straightway_mirrors::find_preset(kind).expect("a preset");
         let path = match kind {
             "npm" => NPM_PATH.to_owned(),
+            "crates" => CARGO_PATH.to_owned(),
             "pypi" => format!("{PYTHON_PATH}/simple/"),
             _ => String::new(),
         };
@@ -97,7 +100,8 @@ impl MirrorSettings {
     }
 
     fn edit(&self, route: &mut RouteSettings, kind: &str, setting: Setting) {
-        let team = format!("{TEAM}{}*", if matches!(kind, "npm" | "pypi") { '-' } else { '/' });
+        let team =
+            format!("{TEAM}{}*", if matches!(kind, "npm" | "pypi" | "crates") { '-' } else { '/' });
         let [all, others, reserved] = ["*", "other*", team.as_str()]
             .map(|text| vec![route.name_pattern(text).expect("a pattern")]);
         let versions = ["left-pad@1.1.0", "left-pad@1.2.0", "acme-ui@1.0.0"];
@@ -167,7 +171,8 @@ impl MirrorSettings {
             | Setting::FurtherOrigin
             | Setting::NoRoute
             | Setting::OpenRoutes
-            | Setting::PythonMirror => {}
+            | Setting::PythonMirror
+            | Setting::CargoMirror => {}
         }
     }
 }

@@ -33,6 +33,7 @@ pub(crate) enum Setting {
     Offline,
     NoRoute,
     PythonMirror,
+    CargoMirror,
     OwnNames,
     /// Each mirror has a second route to its origin, which more clients may read.
     OpenRoutes,
@@ -43,7 +44,7 @@ pub(crate) enum Setting {
 }
 
 impl Setting {
-    /// All but those that only the scenarios of own packages and of the rules for versions use.
+    /// All but those that only the scenarios of own packages, of crates and of the rules for versions use.
     pub(crate) const ALL: [Self; 30] = [
         Self::Host,
         Self::Path,

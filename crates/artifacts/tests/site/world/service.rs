@@ -1,4 +1,4 @@
-//! A hub, an image registry, an npm registry and a Python index in one server, at two addresses.
+//! A hub, an image registry, registries of npm and cargo, and a Python index in one server, at two addresses.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
 use super::catalog::{File, MANIFEST_TYPE, Repository, Version, integrity, sha256};
+use super::crates::{self, CARGO_PATH, Crate};
 use super::hub_formats;
 use super::releases::{Build, Kind, TEAM};
 use super::wall_clock::simulated;
@@ -118,6 +119,7 @@ pub(crate) struct ServiceState {
     /// The number of the version that each default tag names, unless that is 0.
     pub(crate) tags: BTreeMap<Repository, u8>,
     pub(crate) withdrawn: BTreeSet<Version>,
+    pub(crate) withdrawn_crates: BTreeSet<Crate>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
     pub(crate) link_query: &'static str,
     /// Whether the package needs a login.
@@ -190,6 +192,12 @@ impl ServiceState {
         if path.contains(&format!("/{TEAM}")) || matches!(&*asked.method, "PUT" | "POST") {
             self.stranger_requests.push(path.clone());
             return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
+        }
+        if let Some(path) = path.strip_prefix(CARGO_PATH)
+            && !self.is_down
+        {
+            return crates::answer(asked, path, &self.withdrawn_crates)
+                .unwrap_or_else(|| Reply::status(404));
         }
         let found = Repository::ALL.into_iter().find_map(|repository| {
             Some((repository, path.split_once(&format!("/{}", repository.path()))?.1))

@@ -1,4 +1,9 @@
 //! Cargo's sparse registries.
+mod lock;
 mod paths;
 pub(crate) mod preset;
+pub(crate) mod record;
+mod select;
 mod table;
+#[cfg(test)]
+mod tests;

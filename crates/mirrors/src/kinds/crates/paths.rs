@@ -12,10 +12,23 @@ pub(super) fn parse_download_path(path: &str) -> Option<(String, String)> {
     let rest = path.strip_prefix(DOWNLOAD_PREFIX)?.strip_prefix('/')?.strip_suffix("/download")?;
     let (name, version) = rest.split_once('/')?;
     let version = percent_decode(version);
-    let is_version = version.len() <= MAX_WORD_BYTES
-        && version.starts_with(|first: char| first.is_ascii_digit())
-        && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte));
-    (is_valid_name(name) && is_version).then(|| (name.to_owned(), version.into_owned()))
+    (is_valid_name(name) && is_valid_version(&version))
+        .then(|| (name.to_owned(), version.into_owned()))
+}
+
+/// The path that cargo requests. `name` has the capitals of the crate's row.
+pub(super) fn download_path(name: &str, version: &str) -> String {
+    format!("{DOWNLOAD_PREFIX}/{name}/{version}/download")
+}
+
+pub(super) fn file_name(name: &str, version: &str) -> String {
+    format!("{name}-{version}.crate")
+}
+
+pub(super) fn is_valid_version(text: &str) -> bool {
+    text.len() <= MAX_WORD_BYTES
+        && text.starts_with(|first: char| first.is_ascii_digit())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte))
 }
 
 pub(super) fn is_valid_name(text: &str) -> bool {

@@ -1,14 +1,24 @@
 //! The preset for Cargo's sparse registries.
 //!
 //! The node rewrites `config.json` so that downloads go to the node. It finds the real download URLs in the origin's `config.json`.
-use super::paths::{DOWNLOAD_PREFIX, index_path, is_valid_name, parse_download_path};
-use super::table::{add_release, add_template, search_checksum, search_link};
+use http::Response;
+use serde_json::json;
+
+use super::lock::CargoLockReader;
+use super::paths::{DOWNLOAD_PREFIX, file_name, index_path, is_valid_name, parse_download_path};
+use super::select::select;
+use super::table::{add_template, scan_releases, search_checksum, search_link};
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::document::Rewrite;
 use crate::document::parse_bounded;
 use crate::path::percent_decode;
-use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
-use crate::releases::{IndexPath, IndexReader, Search, scan_document, scan_lines};
+use crate::preset::locks::reader::LockReader;
+use crate::preset::{
+    Family, PackageKind, Preset, PresetInfo, SelectError, Selection, UpstreamLocation,
+    WantedVersion, no_store_response, order_by_key, semantic_rank,
+};
+use crate::record::RecordKind;
+use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search, scan_document};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, PathAction};
@@ -30,7 +40,7 @@ impl PackageKind for Crates {
         Some(IndexReader::new(if path == CONFIG {
             scan_document(add_template)
         } else {
-            scan_lines(add_release)
+            scan_releases(path.rsplit('/').next().unwrap_or(path).to_owned())
         }))
     }
 
@@ -41,6 +51,31 @@ impl PackageKind for Crates {
         } else {
             search_checksum(version)
         })
+    }
+
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::Crates)
+    }
+
+    fn locks(&self) -> &'static [&'static dyn LockReader] {
+        &[&CargoLockReader]
+    }
+
+    fn page_of(&self, package: &str) -> Option<IndexPath> {
+        is_valid_name(package)
+            .then(|| IndexPath { path: index_path(package), resource: Resource::index(None) })
+    }
+
+    fn select(
+        &self,
+        wanted: &WantedVersion<'_>,
+        table: &ReleaseTable,
+    ) -> Result<Selection, SelectError> {
+        select(wanted, table)
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        order_by_key(versions, semantic_rank)
     }
 }
 
@@ -80,9 +115,7 @@ impl Preset for Crates {
         let subject_for = |name| self.repository_named(name).map(RequestedArtifact::for_repository);
         if let Some((name, version)) = parse_download_path(&location.path) {
             let subject = RequestedArtifact::for_repository(self.repository_named(&name)?);
-            return Some(
-                subject.with_file(format!("{name}-{version}.crate")).with_version(version),
-            );
+            return Some(subject.with_file(file_name(&name, &version)).with_version(version));
         }
         match location.path.split('/').collect::<Vec<_>>()[..] {
             ["api", "v1", "crates", "new"] | [] => None,
@@ -128,6 +161,11 @@ impl Preset for Crates {
             },
             None => IndexRelations::index(path),
         })
+    }
+
+    fn stand_in(&self, path: &str, url: &str) -> Option<Response<String>> {
+        let config = || json!({ "dl": format!("{url}{DOWNLOAD_PREFIX}") }).to_string();
+        (path == CONFIG).then(|| no_store_response("application/json", config()))
     }
 
     fn with_login(&self, document: &[u8], is_required: bool) -> Option<String> {

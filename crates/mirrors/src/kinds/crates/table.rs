@@ -1,9 +1,12 @@
 //! Reads `config.json` and the index of a crate, and finds the checksum and the link of a download in them.
 use serde::Deserialize;
 
-use super::paths::index_prefix;
+use super::paths::{download_path, index_prefix, is_valid_version};
 use crate::digest::Digest;
-use crate::releases::{IndexEntry, NewRow, ReleaseTable, Search};
+use crate::entry::MAX_ENTRY_BYTES;
+use crate::releases::{
+    IndexEntry, NewRow, ReleaseTable, RowFacts, RowScanner, Search, WITHDRAWN, scan_lines, text_of,
+};
 
 const MAX_TEMPLATE_BYTES: usize = 2048;
 
@@ -14,18 +17,48 @@ struct Config {
     needs_login: Option<bool>,
 }
 
-/// A line of an index file.
+/// A line of a crate's index.
 #[derive(Deserialize)]
-struct Release {
-    vers: String,
-    cksum: String,
+pub(super) struct Release {
+    #[serde(default)]
+    pub(super) name: String,
+    pub(super) vers: String,
+    pub(super) cksum: String,
+    yanked: Option<bool>,
 }
 
-/// Makes a row by version, with the checksum.
-pub(super) fn add_release(line: &[u8], table: &mut ReleaseTable) {
-    if let Ok(Release { vers, cksum }) = serde_json::from_slice(line) {
-        table.add_row(&NewRow { key: &vers, digest: &cksum, ..NewRow::default() });
+impl Release {
+    pub(super) fn parse(line: &[u8]) -> Option<Self> {
+        serde_json::from_slice(line).ok()
     }
+}
+
+/// Makes a row for each version of the crate `package`. Only a version that a record can hold gets a link.
+pub(super) fn scan_releases(package: String) -> RowScanner {
+    let mut has_other_line = false;
+    scan_lines(move |line, table| {
+        let Some(Release { name, vers, cksum, yanked }) = Release::parse(line) else {
+            has_other_line |= !line.trim_ascii().is_empty();
+            table.is_package_page &= !has_other_line;
+            return;
+        };
+        let is_of_package = name.eq_ignore_ascii_case(&package) && is_valid_version(&vers);
+        has_other_line |= !is_of_package;
+        // A line that the node cannot read may be that of a kept version, so such an index shows no withdrawal.
+        table.is_package_page = !has_other_line;
+        table.names_package |= is_of_package;
+        let is_yanked = yanked == Some(true);
+        let is_withdrawn = is_yanked && text_of(line).contains(WITHDRAWN);
+        let has_link = is_of_package && line.len() <= MAX_ENTRY_BYTES;
+        table.add_row(&NewRow {
+            key: &vers,
+            name: if is_of_package { &vers } else { "" },
+            link: &if has_link { download_path(&name, &vers) } else { String::new() },
+            digest: &cksum,
+            facts: RowFacts { is_yanked, is_withdrawn, ..RowFacts::default() },
+            ..NewRow::default()
+        });
+    })
 }
 
 /// Makes the one row of `config.json`, whose link is the template of all downloads.

@@ -119,12 +119,12 @@ fn another_format_is_named() {
     assert_refused(r#"{ "lockfileVersion": 1, "nodes": {}, "edges": {} }"#, "vlt-lock.json");
     assert_refused(r#"{ "_meta": {}, "default": {} }"#, "Pipfile.lock");
     assert_refused("[metadata]\nlock_version = '4.5'", "pdm.lock");
-    assert_refused("version = 4\n[[package]]\nsource = \"registry+x\"", "Cargo.lock");
+
     assert_refused("version: 6\nenvironments:\npackages:", "pixi.lock");
     assert_refused("name: app\ndependencies:\n- pip:\n  - a==1", "environment.yml");
     assert_refused(
         "[package]",
-        "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml or yarn.lock",
+        "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml, yarn.lock or Cargo.lock",
     );
     assert_refused("services:\n  web: {}", "YAML");
     assert_refused("<a href='http://login.example'>", "HTML");

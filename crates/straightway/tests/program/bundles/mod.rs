@@ -1,5 +1,6 @@
 //! `export` and `import`: content travels to a node that has never had an origin.
 mod conflicts;
+mod crates;
 mod expected_ledger;
 mod export_reads;
 mod folders;

@@ -63,12 +63,11 @@ fn an_offline_node_answers_probes_with_404_or_a_list_and_other_misses_with_504()
 }
 
 #[test]
-fn a_crate_whose_index_is_missing_gets_504() {
+fn the_index_of_an_unknown_crate_gets_404_and_its_file_504() {
     let origin = Origin::start();
     let site = Site::offline(&format!("mirror = ['crates={}']", origin.url()));
-    for path in ["/crates/3/a/abc", "/crates/-/crates/abc/1.0.0/download"] {
-        assert_says_offline(&site, path, 504);
-    }
+    assert_says_offline(&site, "/crates/3/a/abc", 404);
+    assert_says_offline(&site, "/crates/-/crates/abc/1.0.0/download", 504);
 }
 
 #[test]

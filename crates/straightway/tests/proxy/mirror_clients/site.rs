@@ -77,7 +77,7 @@ impl Site {
     /// Starts a mirror whose origin is `path` on the first server. It may ask the others too.
     pub(super) fn mirror(&self, kind: &str, path: &str, servers: Vec<Server>) -> Mirror<'_> {
         let route = route_table(kind, path, &servers);
-        let can_travel = matches!(kind, "docker" | "huggingface" | "npm" | "pypi");
+        let can_travel = matches!(kind, "docker" | "huggingface" | "npm" | "pypi" | "crates");
         Mirror { exported: can_travel.then(|| format!("{kind}:")), ..self.route(&route, servers) }
     }
 
