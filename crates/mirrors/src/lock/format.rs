@@ -14,19 +14,20 @@ use crate::preset::locks::text::{content_lines, format_parse_error, normalize_ne
 #[derive(Clone, Copy)]
 pub struct LockFormat {
     /// `None` for a format that cannot be read.
-    reader: Option<&'static dyn LockReader>,
+    reader: Option<&'static LockReader>,
 }
 
 impl LockFormat {
     /// Detects the format of `text`. Returns `None` if the text is empty or is a plain list of paths and artifact names.
     pub fn of(text: &str) -> Option<Self> {
-        let reader = readers().find(|reader| reader.recognizes(text));
+        let reader =
+            readers().find(|reader| reader.has_marks.is_some_and(|has_marks| has_marks(text)));
         if reader.is_some() || unread::detect_unsupported(text).is_some() {
             Some(Self { reader })
         } else if is_name_list(text) {
             None
         } else {
-            Some(Self { reader: readers().find(|reader| reader.is_fallback_for(text)) })
+            Some(Self { reader: readers().find(|reader| reader.has_marks.is_none()) })
         }
     }
 
@@ -43,20 +44,20 @@ impl LockFormat {
     ) -> Result<ParsedLockFile, String> {
         let text = &*normalize_newlines(text);
         let Some(reader) = self.reader else {
-            let formats = list(readers().map(|reader| reader.name().to_owned()), "or");
+            let formats = list(readers().map(|reader| reader.name.to_owned()), "or");
             return Err(format_parse_error(
                 path,
                 text,
                 unread::unsupported_message(text, &formats),
             ));
         };
-        reader.read(&LockFile { path, text, machines, load }).map(ParsedLockFile::with_digest)
+        (reader.read)(&LockFile { path, text, machines, load }).map(ParsedLockFile::with_digest)
     }
 }
 
-fn readers() -> impl Iterator<Item = &'static dyn LockReader> {
+fn readers() -> impl Iterator<Item = &'static LockReader> {
     let kinds = PRESETS.into_iter().filter_map(|preset| preset.family().package());
-    kinds.flat_map(PackageKind::locks).copied()
+    kinds.flat_map(PackageKind::locks)
 }
 
 /// Whether `text` is a plain list of paths and artifact names rather than a pip requirements file. Absolute paths and URLs are valid in

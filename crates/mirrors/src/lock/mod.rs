@@ -14,5 +14,5 @@ pub use crate::preset::locks::machine::{PythonVersion, TargetMachine};
 pub use crate::preset::locks::package::{
     BuildRules, LockedPackage, OfferedFile, ParsedLockFile, describe_index,
 };
-pub use crate::preset::locks::reader::{LockFile, LockReader};
+pub use crate::preset::locks::reader::LockReader;
 pub use crate::preset::locks::text::MAX_FILE_BYTES;

@@ -51,7 +51,7 @@ pub trait PackageKind: Preset {
     }
 
     /// The formats of lock files that this kind's tools write.
-    fn locks(&self) -> &'static [&'static dyn LockReader] {
+    fn locks(&self) -> &'static [LockReader] {
         &[]
     }
 

@@ -4,7 +4,7 @@
 use http::Response;
 use serde_json::json;
 
-use super::lock::CargoLockReader;
+use super::lock;
 use super::paths::{DOWNLOAD_PREFIX, file_name, index_path, is_valid_name, parse_download_path};
 use super::select::select;
 use super::table::{add_template, scan_releases, search_checksum, search_link};
@@ -57,8 +57,8 @@ impl PackageKind for Crates {
         Some(RecordKind::Crates)
     }
 
-    fn locks(&self) -> &'static [&'static dyn LockReader] {
-        &[&CargoLockReader]
+    fn locks(&self) -> &'static [LockReader] {
+        &[lock::READER]
     }
 
     fn page_of(&self, package: &str) -> Option<IndexPath> {

@@ -72,7 +72,7 @@ impl PackageKind for Npm {
         Some(&Self)
     }
 
-    fn locks(&self) -> &'static [&'static dyn LockReader] {
+    fn locks(&self) -> &'static [LockReader] {
         lock::READERS
     }
 

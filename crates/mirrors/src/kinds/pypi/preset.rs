@@ -63,7 +63,7 @@ impl PackageKind for PyPi {
         Some(RecordKind::PyPi)
     }
 
-    fn locks(&self) -> &'static [&'static dyn LockReader] {
+    fn locks(&self) -> &'static [LockReader] {
         lock::READERS
     }
 

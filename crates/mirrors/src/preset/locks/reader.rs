@@ -6,27 +6,18 @@ use super::package::ParsedLockFile;
 use super::text::format_parse_error;
 
 /// Recognizes and reads one format of lock files. Its packages may be of any kind.
-pub trait LockReader: Sync {
+#[derive(Debug)]
+pub struct LockReader {
     /// What a message calls a file of this format.
-    fn name(&self) -> &'static str;
-
-    /// Whether `text` has the marks of this format. The first reader that finds its marks gets the text.
-    fn recognizes(&self, text: &str) -> bool;
-
-    /// Whether this reader takes a text that has the marks of no format, and is no list of names.
-    fn is_fallback_for(&self, _text: &str) -> bool {
-        false
-    }
-
-    /// Returns the packages that the target machines need.
-    ///
-    /// # Errors
-    /// The lock is malformed or too large. The message starts with the file's path.
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String>;
+    pub(crate) name: &'static str,
+    /// The first reader that finds its marks gets the text. A format without marks takes what is no other format and no list of names.
+    pub(crate) has_marks: Option<fn(&str) -> bool>,
+    /// Returns the packages that the target machines need. The message of an error starts with the file's path.
+    pub(crate) read: fn(&LockFile<'_>) -> Result<ParsedLockFile, String>,
 }
 
 /// A lock file that is to be read.
-pub struct LockFile<'a> {
+pub(crate) struct LockFile<'a> {
     pub(crate) path: &'a Path,
     /// The content, with LF as its only line ending.
     pub(crate) text: &'a str,

@@ -9,5 +9,4 @@ mod yarn;
 
 use crate::preset::locks::reader::LockReader;
 
-pub(super) const READERS: &[&dyn LockReader] =
-    &[&package_lock::PackageLockReader, &pnpm::PnpmReader, &yarn::YarnReader];
+pub(super) const READERS: &[LockReader] = &[package_lock::READER, pnpm::READER, yarn::READER];

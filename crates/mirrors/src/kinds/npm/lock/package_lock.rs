@@ -5,7 +5,7 @@ use super::entry::NpmEntry;
 use super::optional::OptionalDependencies;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::ParsedLockFile;
-use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::is_json;
 use crate::preset::locks::tree::walk_json;
 
@@ -18,21 +18,11 @@ struct PackageFolder {
     is_optional: bool,
 }
 
-pub(super) struct PackageLockReader;
-
-impl LockReader for PackageLockReader {
-    fn name(&self) -> &'static str {
-        "package-lock.json"
-    }
-
-    fn recognizes(&self, text: &str) -> bool {
-        is_json(text) && is_npm_lock(text)
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        file.parse_with(read)
-    }
-}
+pub(super) const READER: LockReader = LockReader {
+    name: "package-lock.json",
+    has_marks: Some(|text| is_json(text) && is_npm_lock(text)),
+    read: |file| file.parse_with(read),
+};
 
 /// Whether `json` is an npm lock file. It must contain `lockfileVersion`, but the lock files of Bun and vlt have that field too. They are
 /// recognized by their first nested object, which is named `workspaces`, `options` or `nodes`.

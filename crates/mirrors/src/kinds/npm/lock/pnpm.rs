@@ -5,7 +5,7 @@ use std::mem::take;
 use super::entry::{NpmEntry, split_name};
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{ParsedLockFile, check_count};
-use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::has_key;
 use crate::preset::locks::tree::walk_yaml;
 
@@ -18,21 +18,11 @@ struct PnpmPackage {
     is_optional: bool,
 }
 
-pub(super) struct PnpmReader;
-
-impl LockReader for PnpmReader {
-    fn name(&self) -> &'static str {
-        "pnpm-lock.yaml"
-    }
-
-    fn recognizes(&self, text: &str) -> bool {
-        has_key(text, "lockfileVersion", ':')
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        file.parse_with(read)
-    }
-}
+pub(super) const READER: LockReader = LockReader {
+    name: "pnpm-lock.yaml",
+    has_marks: Some(|text| has_key(text, "lockfileVersion", ':')),
+    read: |file| file.parse_with(read),
+};
 
 fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();

@@ -7,25 +7,15 @@ use percent_encoding::percent_decode_str;
 use super::entry::{NpmEntry, split_name};
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::ParsedLockFile;
-use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::{content_lines, has_key, is_json};
 use crate::preset::locks::tree::walk_yaml;
 
-pub(super) struct YarnReader;
-
-impl LockReader for YarnReader {
-    fn name(&self) -> &'static str {
-        "yarn.lock"
-    }
-
-    fn recognizes(&self, text: &str) -> bool {
-        is_berry(text) || is_classic(text)
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        file.parse_with(if is_berry(file.text) { read_berry } else { read_classic })
-    }
-}
+pub(super) const READER: LockReader = LockReader {
+    name: "yarn.lock",
+    has_marks: Some(|text| is_berry(text) || is_classic(text)),
+    read: |file| file.parse_with(if is_berry(file.text) { read_berry } else { read_classic }),
+};
 
 fn is_berry(text: &str) -> bool {
     has_key(text, "__metadata", ':')

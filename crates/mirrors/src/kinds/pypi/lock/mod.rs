@@ -14,9 +14,5 @@ pub(super) mod wheels;
 use crate::preset::locks::reader::LockReader;
 
 /// Poetry's reader comes after that of `pylock.toml`, because both formats have the key `lock-version`.
-pub(super) const READERS: &[&dyn LockReader] = &[
-    &requirements::RequirementsReader,
-    &uv::UvReader,
-    &pylock::PylockReader,
-    &poetry::PoetryReader,
-];
+pub(super) const READERS: &[LockReader] =
+    &[requirements::READER, uv::READER, pylock::READER, poetry::READER];

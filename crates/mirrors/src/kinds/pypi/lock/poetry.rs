@@ -9,7 +9,7 @@ use super::marker::may_match;
 use super::names::{normalize_name, version_of};
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{LockedPackage, ParsedLockFile, check_count, index_url};
-use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::has_key;
 use crate::preset::locks::toml_parts::for_each_part;
 
@@ -59,23 +59,15 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(super) struct PoetryReader;
-
-impl LockReader for PoetryReader {
-    fn name(&self) -> &'static str {
-        "poetry.lock"
-    }
-
-    fn recognizes(&self, text: &str) -> bool {
+pub(super) const READER: LockReader = LockReader {
+    name: "poetry.lock",
+    has_marks: Some(|text| {
         ["python-versions", "content-hash", "lock-version"]
             .iter()
             .any(|key| has_key(text, key, '='))
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        file.parse_with(read)
-    }
-}
+    }),
+    read: |file| file.parse_with(read),
+};
 
 fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut packages = Vec::new();

@@ -10,7 +10,7 @@ use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, file_name, index_url, strip_url_secrets,
 };
-use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::has_key_before_tables;
 use crate::preset::locks::toml_parts::for_each_part;
 
@@ -42,21 +42,11 @@ struct Archive {
     hashes: BTreeMap<String, String>,
 }
 
-pub(super) struct PylockReader;
-
-impl LockReader for PylockReader {
-    fn name(&self) -> &'static str {
-        "pylock.toml"
-    }
-
-    fn recognizes(&self, text: &str) -> bool {
-        has_key_before_tables(text, "lock-version")
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        file.parse_with(read)
-    }
-}
+pub(super) const READER: LockReader = LockReader {
+    name: "pylock.toml",
+    has_marks: Some(|text| has_key_before_tables(text, "lock-version")),
+    read: |file| file.parse_with(read),
+};
 
 fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();

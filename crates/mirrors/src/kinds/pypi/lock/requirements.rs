@@ -12,25 +12,8 @@ use crate::preset::locks::text::{MAX_FILE_BYTES, format_parse_error, normalize_n
 const MAX_FILES: usize = 100;
 const MAX_INDEXES: usize = 32;
 
-pub(super) struct RequirementsReader;
-
-impl LockReader for RequirementsReader {
-    fn name(&self) -> &'static str {
-        "requirements with exact versions"
-    }
-
-    fn recognizes(&self, _text: &str) -> bool {
-        false
-    }
-
-    fn is_fallback_for(&self, _text: &str) -> bool {
-        true
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        read(file)
-    }
-}
+pub(super) const READER: LockReader =
+    LockReader { name: "requirements with exact versions", has_marks: None, read };
 
 fn read(&LockFile { path, text, machines, load }: &LockFile<'_>) -> Result<ParsedLockFile, String> {
     let mut parser = RequirementsParser {

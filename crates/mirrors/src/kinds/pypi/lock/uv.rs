@@ -9,7 +9,7 @@ use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets,
 };
-use crate::preset::locks::reader::{LockFile, LockReader};
+use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::{has_key, has_key_before_tables};
 use crate::preset::locks::toml_parts::for_each_part;
 
@@ -65,23 +65,15 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(super) struct UvReader;
-
-impl LockReader for UvReader {
-    fn name(&self) -> &'static str {
-        "uv.lock"
-    }
-
-    fn recognizes(&self, text: &str) -> bool {
+pub(super) const READER: LockReader = LockReader {
+    name: "uv.lock",
+    has_marks: Some(|text| {
         has_key_before_tables(text, "version")
             && has_key(text, "requires-python", '=')
             && !has_key_before_tables(text, "lock-version")
-    }
-
-    fn read(&self, file: &LockFile<'_>) -> Result<ParsedLockFile, String> {
-        file.parse_with(read)
-    }
-}
+    }),
+    read: |file| file.parse_with(read),
+};
 
 fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut file = UvLock::default();
