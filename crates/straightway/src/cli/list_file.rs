@@ -17,7 +17,7 @@ use crate::config::units::trim_space_and_bom;
 /// The `--file` arguments, with the platforms and Python versions for which a lock file's packages are selected.
 #[derive(Debug, Args)]
 pub(super) struct ListFiles {
-    /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm or Yarn; - for standard input; repeatable
+    /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm, Yarn or cargo; - for standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_parser = path_parser())]
     file: Vec<PathBuf>,
     /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this

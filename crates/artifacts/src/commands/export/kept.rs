@@ -2,6 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{HoldOwner, Item, ItemId, Ledger, MirrorId, RepositoryId};
+use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, Family};
 
 use super::salvage;
@@ -144,7 +145,8 @@ pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
         count => format!(" and {count} more"),
     };
     Some(format!(
-        "left out the keep {first_name}{suffix}, because only models, images, and Python and npm packages can be exported, and only if they are kept by their name"
+        "left out the keep {first_name}{suffix}, because only {} can be exported, and only if they are kept by their name",
+        RecordKind::list_prefixes()
     ))
 }
 

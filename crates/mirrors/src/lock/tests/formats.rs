@@ -124,6 +124,10 @@ fn another_format_is_named() {
     assert_refused("name: app\ndependencies:\n- pip:\n  - a==1", "environment.yml");
     assert_refused(
         "[package]",
+        "Cargo.toml, and this format is not read; make a lock with `cargo generate",
+    );
+    assert_refused(
+        "PODS:",
         "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml, yarn.lock or Cargo.lock",
     );
     assert_refused("services:\n  web: {}", "YAML");
