@@ -93,6 +93,15 @@ impl OutageAnswer {
     }
 }
 
+/// What the hub makes of a request for the list of a commit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ListAnswer {
+    #[default]
+    Sent,
+    Failed,
+    HeldBack,
+}
+
 /// What is left of the service's quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Quota {
@@ -109,6 +118,9 @@ pub(crate) struct ServiceState {
     /// How it answers the downloads of files for now.
     pub(crate) late_answer: Option<LateAnswer>,
     holds: Vec<Hold>,
+    pub(crate) list_answer: ListAnswer,
+    /// Whether the weights that have only a Xet hash are tagged with the SHA-256 of another model's weights.
+    pub(crate) borrows_tag: bool,
     /// Whether it sends its `outage_answer`, except for the versions that it has withdrawn.
     pub(crate) is_down: bool,
     pub(crate) outage_answer: OutageAnswer,
@@ -158,6 +170,7 @@ impl ServiceState {
     /// Lets the late answers go on, and holds no further ones back.
     pub(crate) fn end_delay(&mut self) {
         self.late_answer = None;
+        self.list_answer = ListAnswer::Sent;
         self.holds.clear();
     }
 
@@ -263,11 +276,24 @@ impl ServiceState {
         match action {
             "revision" => Some(document(&json!({ "id": model.path(), "sha": commit }))),
             "auth-check" => Some(Reply::ok("OK")),
-            "tree" => list_page(asked, version),
+            "tree" => match self.list_answer {
+                ListAnswer::Sent => list_page(asked, version),
+                ListAnswer::Failed => Some(Reply::status(500)),
+                ListAnswer::HeldBack => {
+                    let (page, hold) = list_page(asked, version)?.held();
+                    self.holds.push(hold);
+                    Some(page)
+                }
+            },
             "resolve" => {
                 let name = segments.next()?;
                 let file = version.files().iter().find(|file| file.name == name)?;
-                let headers = hub_formats::headers(version, &self.present_build(file));
+                let headers = if self.borrows_tag && model == Repository::Xet && name == "weights" {
+                    let other = Repository::Sibling.version(version.number);
+                    hub_formats::headers(other, &other.files()[1])
+                } else {
+                    hub_formats::headers(version, &self.present_build(file))
+                };
                 let reply = headers.into_iter().fold(self.untagged(asked, file), Reply::with);
                 Some(reply.with(format!("x-repo-commit: {commit}")))
             }
