@@ -36,7 +36,7 @@ struct StoredHead {
 impl OnMissingPage {
     /// Whether to stop reading a list after this many pages, whose rows take this much memory. Fetching stops after three or four of the
     /// hub's pages, because one file of a huge dataset must not use up the quota for lists.
-    fn is_at_limit(self, pages: usize, memory_bytes: usize) -> bool {
+    pub(super) fn is_at_limit(self, pages: usize, memory_bytes: usize) -> bool {
         match self {
             Self::Fetch => pages >= 10 || memory_bytes >= 512 << 10,
             Self::FetchMore => pages >= 100 || memory_bytes >= 5 << 20,

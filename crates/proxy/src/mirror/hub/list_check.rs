@@ -38,7 +38,7 @@ enum ListVerdict {
     Holds,
     /// The file has the digest of this entry instead.
     Overridden(ListedFile),
-    /// The list cannot be read now.
+    /// The file's page of the list has not been read.
     Unconfirmed,
 }
 
@@ -204,10 +204,17 @@ fn verdict_of(list: &ListTable, path: &str, stated: Option<&Digest>) -> Option<L
             ListVerdict::Holds
         });
     }
-    (list.is_not_found || states_sha256(list)).then_some(ListVerdict::Holds)
+    if list.is_not_found {
+        return Some(ListVerdict::Holds);
+    }
+    is_long_with_sha256(list).then_some(ListVerdict::Unconfirmed)
 }
 
-/// A repository states the SHA-256 of all its large files or of none, so the beginning of a long list can settle it.
-fn states_sha256(list: &ListTable) -> bool {
-    list.files.has_digest_by(Algorithm::Sha256) && !list.files.has_digest_by(Algorithm::Xet)
+/// Whether the rest of a list is not worth the hub's quota, because the tags of such a repository are almost surely right.
+fn is_long_with_sha256(list: &ListTable) -> bool {
+    let is_long = list.end == ListEnd::TooLong
+        || OnMissingPage::Fetch.is_at_limit(list.pages.len(), list.files.memory_bytes());
+    is_long
+        && list.files.has_digest_by(Algorithm::Sha256)
+        && !list.files.has_digest_by(Algorithm::Xet)
 }

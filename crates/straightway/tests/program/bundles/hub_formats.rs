@@ -432,6 +432,32 @@ fn weights_behind_many_small_files_open_no_blob_of_another_repository() {
     repository.assert_served(&node, "main");
 }
 
+#[test]
+fn the_sha256_of_other_files_confirms_no_tag() {
+    // The node gives up a long list by itself, and a short one because its last page fails.
+    for pages in [1, 12] {
+        let dir = folder();
+        let other = Repository::with_sha256("org/other", 40, b"secret");
+        let repository = Repository::with_xet_hash("org/m", b"public", &other.headers);
+        let hub = hub(&[&repository, &other]);
+        for number in 0..pages {
+            let mut large_file = other.list()[1].take();
+            large_file["path"] = number.to_string().into();
+            let next =
+                format!("link: <{}{}>; rel=\"next\"", hub.url(), repository.page_path(number + 1));
+            let page = json!([large_file]).to_string();
+            hub.decides(&repository.page_path(number), move |_| {
+                Reply::ok(page.clone()).with(next.clone())
+            });
+        }
+        hub.decides(&repository.page_path(pages), |_| Reply::status(500));
+        let node = mirror(dir.path(), &hub);
+        other.assert_served(&node, "main");
+        assert!(is_refused(&node, &repository.path("main", "weights")), "{pages}");
+        assert_eq!(hub.asked(&repository.page_path(11)).len(), 0);
+    }
+}
+
 /// The answer of a storage that gives each object an `ETag`.
 fn stored_object(repository: &Repository) -> impl Fn(&Asked) -> Reply + use<> {
     let repository = repository.clone();
