@@ -88,7 +88,18 @@ impl ArtifactReader {
         record.add_aliases(artifact.aliases.iter().cloned());
         let (records, sources) = match record.kind.family() {
             Family::Hub | Family::Package(_) => {
-                self.build_file_records(&site, record, artifact, true).await?
+                let described = self.build_file_records(&site, record, artifact, true).await?;
+                // Of a version with builds, a client may have pulled only the metadata.
+                let has_builds = artifact
+                    .name
+                    .kind
+                    .family()
+                    .package()
+                    .is_some_and(|kind| kind.builds().is_some());
+                if described.0.is_empty() && !has_builds {
+                    return Err(TransferError::Undescribed);
+                }
+                described
             }
             Family::Image => (
                 Vec::new(),

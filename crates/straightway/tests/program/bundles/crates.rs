@@ -158,6 +158,23 @@ fn a_withdrawn_crate_stays_listed_as_yanked_at_both_sites() {
 }
 
 #[test]
+fn a_crate_without_its_row_is_not_exported() {
+    let dir = folder();
+    let dir = dir.path();
+    let registry = registry(&["1.0.0", "1.1.0"]);
+    let near = node(dir, "near", &registry, &[]);
+    done(run(&near, dir, &["warm", "crates:demo@1.0.0", "crates:demo@1.1.0"], b""));
+    publish(&registry, &["1.0.0"]);
+    done(run(&near, dir, &["warm", "crates:demo"], b""));
+    let export = ["export", "crates:demo@1.0.0", "crates:demo@1.1.0", "-o", "-"];
+    assert_refused(&run(&near, dir, &export, b""), "1.1.0 cannot be exported: no stored index");
+    let rest = done(run(&near, dir, &[&export[..], &["--partial"]].concat(), b""));
+    let far = node(dir, "far", &registry, &["--offline"]);
+    done(run(&far, dir, &["import", "-"], &rest));
+    assert_eq!(listed(&far), "1.0.0");
+}
+
+#[test]
 fn a_wrong_checksum_keeps_nothing() {
     let dir = folder();
     let dir = dir.path();

@@ -74,6 +74,11 @@ pub enum TransferError {
     /// A file cannot be exported, because it is not stored or cannot be read.
     #[error("{0:?} is not stored or cannot be read; warm it, or export the rest with --partial")]
     Unreadable(String),
+    /// A package cannot be exported, because its kind makes no record without the version's entry in an index.
+    #[error(
+        "no stored index describes it, so no client could install it; keep a version while its service lists it"
+    )]
+    Undescribed,
     /// Another cluster member failed. Holds the member's name, the HTTP status and the error message.
     #[error("member {0}: {2}")]
     Member(String, StatusCode, String),
@@ -95,6 +100,7 @@ impl TransferError {
             | Self::NotServed(_)
             | Self::NoEarlierFiles(_)
             | Self::Overtaken(_)
+            | Self::Undescribed
             | Self::Unreadable(_) => StatusCode::CONFLICT,
             Self::NoSpace(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
             Self::Cache(..) | Self::Unverifiable(..) | Self::Interrupted => {
