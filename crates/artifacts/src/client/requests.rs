@@ -152,7 +152,10 @@ impl OpenResponse {
             on_chunk(&chunk)?;
         }
         let outcome = parse_cache_outcome(&head.headers);
-        let etag = header_str(&head.headers, ETAG).map(Into::into);
+        // The node makes a page in place of one that the service has deleted. A check asks no service, and so finds the stored one.
+        let is_substitute = parse_reason(&head.headers) == Some(Reason::OriginError);
+        let etag =
+            if is_substitute { None } else { header_str(&head.headers, ETAG).map(Into::into) };
         Ok((ResponseSummary { request: self.request, outcome, body_len, etag }, head.headers))
     }
 }
@@ -439,8 +442,6 @@ async fn error_from_reply(
 /// Reads the cache outcome from `Cache-Status`. Each cluster member that handled the response adds an entry, and the last of these entries
 /// with an outcome wins. A member that only relayed the response reports no outcome, so the entry of the key's owner is used.
 fn parse_cache_outcome(headers: &HeaderMap) -> CacheOutcome {
-    let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
-    let entries = lines.flat_map(|line| line.split(',')).rev();
     let outcome_of = |entry: &str| {
         let has_parameter = |word: &str| entry.split(';').any(|part| part.trim() == word);
         if has_parameter("hit") || has_parameter("fwd-status=304") {
@@ -449,13 +450,25 @@ fn parse_cache_outcome(headers: &HeaderMap) -> CacheOutcome {
             (has_parameter("stored") || has_parameter("collapsed")).then_some(CacheOutcome::Fetched)
         }
     };
-    let member_entries = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
-    let member_entries: Vec<_> = member_entries.collect();
-    let reason = member_entries.iter().rev().find_map(|entry| {
+    member_entries(headers)
+        .find_map(outcome_of)
+        .unwrap_or_else(|| CacheOutcome::NotStored(parse_reason(headers)))
+}
+
+/// The reason that the member closest to the origin states.
+fn parse_reason(headers: &HeaderMap) -> Option<Reason> {
+    let reasons = member_entries(headers).filter_map(|entry| {
         let detail = entry.split(';').find_map(|part| part.trim().strip_prefix("detail="))?;
         Reason::ALL.into_iter().find(|reason| reason.name() == detail)
     });
-    member_entries.into_iter().find_map(outcome_of).unwrap_or(CacheOutcome::NotStored(reason))
+    reasons.last()
+}
+
+/// The entries of `Cache-Status` that the nodes have added, the client's node first.
+fn member_entries(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
+    let entries = lines.flat_map(|line| line.split(',')).rev();
+    entries.take_while(|entry| entry.trim_start().starts_with("straightway"))
 }
 
 #[cfg(test)]

@@ -33,7 +33,9 @@ fn registry(versions: &[&str]) -> Origin {
 
 fn publish(registry: &Origin, versions: &[&str]) {
     let lines: Vec<_> = versions.iter().map(|version| row(version).to_string()).collect();
-    registry.decides(INDEX, move |_| Reply::ok(lines.join("\n")));
+    let page = lines.join("\n");
+    let etag = format!("etag: \"{}\"", sha256(page.as_bytes()));
+    registry.decides(INDEX, move |_| Reply::ok(page.clone()).with(etag.clone()));
 }
 
 fn node(dir: &Path, name: &str, registry: &Origin, flags: &[&str]) -> Node {
@@ -155,6 +157,7 @@ fn a_withdrawn_crate_stays_listed_as_yanked_at_both_sites() {
     assert_eq!(listed(&near), "1.0.0 1.1.0");
     registry.decides(INDEX, |_| Reply::status(404));
     assert!(listed(&near).contains("1.1.0!"));
+    done(keep(&near, dir, &lock("1.1.0")));
 }
 
 #[test]
