@@ -263,16 +263,25 @@ fn a_slice_that_is_fetched_again_must_fit_the_sha256_with_which_the_weights_arri
     let hub = hub(&[&repository]);
     let node = mirror(dir, &hub);
     done(run(&node, dir, &["warm", MODEL, "--keep", "forever"], b""));
-    let cache = dir.join("mirror");
-    let _writer = flip_on_disk(&cache, offset_of(&cache, &repository.weights[5000..5032]));
+    // This comes first, because the node may find the damage and mend it by itself.
     let other = Repository::with_xet_hash("org/m", &random_bytes(2, 17 << 20), &[]);
     hub.otherwise(move |asked| other.answer(&asked.target, asked.field("range")));
-    assert_eq!(run(&node, dir, &["verify", MODEL], b"").status.code(), Some(1));
+    let cache = dir.join("mirror");
+    let content = fs::read(&cache).unwrap();
+    // An abandoned download of the slice may have left its beginning in the file too.
+    let copies = memchr::memmem::find_iter(&content, &repository.weights[5000..5032]);
+    let _writers: Vec<_> = copies.map(|offset| flip_on_disk(&cache, offset as u64)).collect();
+    let output = run(&node, dir, &["verify", MODEL], b"");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
     let path = repository.path("main", "weights");
     assert!(is_refused(&node, &path));
     let script = repository.clone();
     hub.otherwise(move |asked| script.answer(&asked.target, asked.field("range")));
-    assert!(node.client().get(&path).unwrap().body == repository.weights);
+    // A client may still join a repair that has the other bytes.
+    wait_until("the weights are served", || {
+        let answer = node.client().get(&path).ok().filter(|answer| answer.status == 200);
+        answer.inspect(|answer| assert!(answer.body == repository.weights)).is_some()
+    });
 }
 
 #[test]
