@@ -173,6 +173,7 @@ fn rules_that_could_never_fit_are_errors() {
         ("mirror = 'huggingface'\ndeny = ['org/m@main']", "without a version"),
         ("mirror = 'huggingface'\ndeny = ['org/']", "is no name"),
         ("mirror = 'docker'\ndeny = ['alpine:3']", "without a version"),
+        ("mirror = 'crates'\nown_names = ['a']", "own_names needs a mirror of the kind"),
         ("mirror = 'go'\ndeny = 'a,b'", "a list"),
         ("mirror = 'go'\nallow = '10.0.0.0/8'", "allow_clients"),
     ] {
