@@ -45,6 +45,7 @@ pub use kinds::hub::api::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,
 };
+pub use kinds::hub::lfs::LfsBatchResponse;
 pub use kinds::npm::audit::Audit;
 pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
 
@@ -54,7 +55,7 @@ pub use kinds::hub::xet::{
 };
 pub use kinds::oci::manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use kinds::{PRESETS, find_preset};
-pub use lfs::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
+pub use lfs::{LFS_JSON, LfsBatch, LfsObject};
 pub use name::NameError;
 pub use preset::{
     ArtifactName, Client, DocumentNeed, Family, FurtherDocument, InstallRules, Origin, PackageKind,

@@ -3,6 +3,7 @@ mod access;
 pub(crate) mod api;
 pub(crate) mod card;
 pub(crate) mod entries;
+pub(crate) mod lfs;
 pub(crate) mod preset;
 pub(crate) mod record;
 mod writes;
