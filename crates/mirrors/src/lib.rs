@@ -16,7 +16,6 @@ mod client_setup;
 mod digest;
 mod document;
 mod entry;
-mod hub_path;
 mod install_item;
 mod kind;
 mod kinds;
@@ -39,13 +38,13 @@ pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{
     DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,
 };
-pub use hub_path::is_commit;
 pub use install_item::InstallItem;
 pub use kinds::hub::api::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,
 };
 pub use kinds::hub::lfs::LfsBatchResponse;
+pub use kinds::hub::paths::is_commit;
 pub use kinds::npm::audit::Audit;
 pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
 

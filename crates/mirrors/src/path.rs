@@ -20,3 +20,9 @@ pub(crate) fn parent(path: &str) -> &str {
 pub(crate) fn percent_decode(text: &str) -> std::borrow::Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
+
+/// Whether `text` is a valid owner or repository name. Percent-encoding is rejected, because it could disguise an API endpoint.
+pub(crate) fn is_valid_name(text: &str) -> bool {
+    !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}

@@ -1,7 +1,6 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
 use crate::client_setup::{ClientSetup, ClientToken};
-use crate::hub_path::is_valid_name;
-use crate::path::percent_decode;
+use crate::path::{is_valid_name, percent_decode};
 use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, UpstreamService};
 use crate::read_only::ReadOnlyPost;
 use crate::resource::Resource;

@@ -2,7 +2,7 @@
 use http::Response;
 use serde_json::json;
 
-use crate::hub_path::split_kind;
+use super::paths::split_kind;
 use crate::preset::forbidden;
 
 /// Endpoint names that can follow the name of an ownerless repository. They make a path ambiguous, because `NAME/ACTION` looks like

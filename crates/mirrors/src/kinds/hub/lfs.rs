@@ -3,8 +3,8 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::paths::is_repository;
 use crate::digest::is_hex;
-use crate::hub_path::is_repository;
 use crate::lfs::{LfsBatch, LfsObject};
 
 const OBJECTS_PATH: &str = "/info/lfs/objects/";

@@ -4,6 +4,7 @@ pub(crate) mod api;
 pub(crate) mod card;
 pub(crate) mod entries;
 pub(crate) mod lfs;
+pub(crate) mod paths;
 pub(crate) mod preset;
 pub(crate) mod record;
 mod writes;

@@ -4,15 +4,15 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
 use super::api::{raw_to_resolve_path, stated_digest};
+use super::paths::{
+    COMMIT_HEADER, COMMIT_QUERY, is_commit, is_repository, parse_api_path, pin_to_commit,
+    revision_of_file, split_kind,
+};
 use super::xet::{HIDE_XET, XET_FOLDER};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
-use crate::hub_path::{
-    COMMIT_HEADER, COMMIT_QUERY, is_commit, is_repository, is_valid_name, parse_api_path,
-    pin_to_commit, revision_of_file, split_kind,
-};
 use crate::lfs::LfsObject;
-use crate::path::percent_decode;
+use crate::path::{is_valid_name, percent_decode};
 use crate::preset::{
     Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
     no_store_response,

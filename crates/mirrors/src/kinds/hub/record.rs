@@ -10,10 +10,10 @@ use super::api::{
     TableRow, has_linked_size,
 };
 use super::entries::add_entries;
+use super::paths::{COMMIT_HEADER, is_commit, is_repository};
 use super::preset::HuggingFace;
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::entry::fields_of;
-use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
 use crate::preset::UpstreamLocation;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};

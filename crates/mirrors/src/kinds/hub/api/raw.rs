@@ -5,7 +5,7 @@ use http::{HeaderMap, Response};
 use super::request::HubRequest;
 use super::tag::stated_digest;
 use crate::digest::{Algorithm, Digest};
-use crate::hub_path::{COMMIT_HEADER, is_repository, revision_of_file, split_kind};
+use crate::kinds::hub::paths::{COMMIT_HEADER, is_repository, revision_of_file, split_kind};
 use crate::preset::header;
 
 /// Converts `[datasets/][OWNER/]NAME/raw/REVISION/FILE` to the corresponding `resolve/` path.

@@ -5,7 +5,7 @@ use http::header::LINK;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
-use crate::hub_path::{COMMIT_HEADER, is_commit, is_repository};
+use crate::kinds::hub::paths::{COMMIT_HEADER, is_commit, is_repository};
 use crate::path::percent_decode;
 use crate::preset::{Family, Preset, UpstreamLocation, header, no_store_response};
 

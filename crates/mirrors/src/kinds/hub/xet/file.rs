@@ -6,8 +6,8 @@ use super::layout::XetTermLayout;
 use super::request::TOKEN_QUERY;
 use crate::digest::is_hex;
 use crate::document::Rewrite;
-use crate::hub_path::{pin_to_commit, revision_of_file};
 use crate::kinds::hub::api::HubRequest;
+use crate::kinds::hub::paths::{pin_to_commit, revision_of_file};
 use crate::preset::{Client, header};
 
 /// The length in bytes above which a file needs Xet. The Python client refuses to fetch a longer file without Xet.

@@ -3,8 +3,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::digest::is_hex;
-use crate::hub_path::{is_commit, is_valid_name, parse_api_path, pin_to_commit, revision_of_file};
 use crate::kinds::hub::api::HubRepository;
+use crate::kinds::hub::paths::{is_commit, parse_api_path, pin_to_commit, revision_of_file};
+use crate::path::is_valid_name;
 
 /// The mirror-relative path of the node's Xet endpoints.
 pub const XET_FOLDER: &str = "-/xet";

@@ -1,5 +1,6 @@
 //! Parses Hugging Face URL paths. Shared by the mirror's preset and its Xet and Git LFS support.
 use crate::digest::is_hex;
+use crate::path::is_valid_name;
 
 /// The response header that reports which commit a file belongs to.
 pub(crate) const COMMIT_HEADER: &str = "x-repo-commit";
@@ -11,12 +12,6 @@ const KIND_PREFIXES: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 /// Whether `revision` is a whole commit ID, of a repository with SHA-1 or with SHA-256.
 pub fn is_commit(revision: &str) -> bool {
     is_hex(revision, 40) || is_hex(revision, 64)
-}
-
-/// Whether `text` is a valid owner or repository name. Percent-encoding is rejected, because it could disguise an API endpoint.
-pub(crate) fn is_valid_name(text: &str) -> bool {
-    !text.is_empty()
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// Parses `api/KIND/...` into `(owner is optional, remaining segments)`. The owner is optional for models and datasets, because old ones
