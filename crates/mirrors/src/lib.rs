@@ -35,10 +35,9 @@ mod ties;
 
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
 pub use digest::{Algorithm, Digest, Hasher};
-pub use document::{
-    DocumentError, DocumentFilter, LinkMap, RepodataFormat, RepodataRewriter, Rewrite, Rewriter,
-};
+pub use document::{DocumentError, DocumentFilter, LinkMap, RepodataFormat, Rewrite, Rewriter};
 pub use install_item::InstallItem;
+pub use kinds::conda::repodata::RepodataRewriter;
 pub use kinds::hub::api::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,

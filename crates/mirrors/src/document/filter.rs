@@ -8,7 +8,7 @@ use super::gzip::GzipWriter;
 use super::rewrite::Rewriter;
 
 /// Maximum document size in bytes, both before and after decompression.
-pub(super) const MAX_BYTES: u64 = 1 << 30;
+pub(crate) const MAX_BYTES: u64 = 1 << 30;
 /// Maximum size in bytes of a document that is rewritten. The largest known documents are 40 MB.
 const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
 /// Documents up to this size in bytes are exempt from the compression ratio limit, [`MAX_COMPRESSION_RATIO`].

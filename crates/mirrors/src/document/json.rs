@@ -8,7 +8,7 @@ const MAX_VALUE_BYTES: usize = 8 * 1024;
 
 /// How the JSON members with the wanted name are changed.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum MemberEdit {
+pub(crate) enum MemberEdit {
     /// Replaces the member's string value with the result of the caller's mapping function.
     Value,
     /// Renames the member to this name.
@@ -20,7 +20,7 @@ pub(super) enum MemberEdit {
 /// It searches for the quoted name and does not track other strings. In valid JSON, no letter follows a closing quote, so the first quote
 /// of a match either follows a backslash or opens a string.
 #[derive(Debug)]
-pub(super) struct JsonScanner {
+pub(crate) struct JsonScanner {
     quoted_name: Box<Finder<'static>>,
     edit: MemberEdit,
     state: JsonScanState,
@@ -44,7 +44,7 @@ enum JsonScanState {
 }
 
 impl JsonScanner {
-    pub(super) fn new(member_name: &'static str, edit: MemberEdit) -> Self {
+    pub(crate) fn new(member_name: &'static str, edit: MemberEdit) -> Self {
         Self {
             quoted_name: Box::new(Finder::new(&format!("\"{member_name}\"")).into_owned()),
             edit,
@@ -54,7 +54,7 @@ impl JsonScanner {
         }
     }
 
-    pub(super) fn push(
+    pub(crate) fn push(
         &mut self,
         mut bytes: &[u8],
         map: &dyn Fn(&str) -> Option<String>,
@@ -67,7 +67,7 @@ impl JsonScanner {
         }
     }
 
-    pub(super) fn into_buffered(self) -> Vec<u8> {
+    pub(crate) fn into_buffered(self) -> Vec<u8> {
         self.buffer
     }
 

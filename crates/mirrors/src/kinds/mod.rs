@@ -1,6 +1,6 @@
 //! All that is particular to one kind of service, in one folder or file each, and the list of the kinds.
 mod apt;
-mod conda;
+pub(crate) mod conda;
 mod crates;
 mod github;
 mod go;
@@ -26,7 +26,7 @@ pub static PRESETS: [&dyn Preset; 10] = [
     &crates::preset::Crates,
     &go::Go,
     &maven::Maven,
-    &conda::Conda,
+    &conda::preset::Conda,
     &apt::Apt,
 ];
 

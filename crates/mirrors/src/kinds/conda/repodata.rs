@@ -5,35 +5,13 @@ use std::cell::Cell;
 use std::io;
 
 use super::codec::{Decoder, Encoder};
-use super::filter::{DocumentError, MAX_BYTES};
-use super::json::{JsonScanner, MemberEdit};
+use crate::document::json::{JsonScanner, MemberEdit};
+use crate::document::{DocumentError, MAX_BYTES, RepodataFormat};
 
 /// The largest window of zstd's levels up to 19.
 const SMALL_WINDOW_BYTES: u64 = 8 << 20;
 
-/// The form of a channel's index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RepodataFormat {
-    /// `repodata_shards.msgpack.zst`
-    Shards,
-    /// `repodata.json.zst`
-    Zstd,
-    /// `repodata.json.bz2`
-    Bzip2,
-    /// `repodata.json`
-    Json,
-}
-
 impl RepodataFormat {
-    /// How many bytes are searched for base URLs, both before and after decoding. They hold at least one block of the compression.
-    pub fn prefix_bytes(self) -> usize {
-        match self {
-            Self::Shards => 2 << 20,
-            Self::Bzip2 => 1 << 20,
-            Self::Zstd | Self::Json => 256 << 10,
-        }
-    }
-
     fn decoder(self) -> io::Result<Decoder> {
         Ok(match self {
             Self::Shards | Self::Zstd => Decoder::Zstd(zstd::stream::raw::Decoder::new()?),
