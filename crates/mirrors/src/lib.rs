@@ -31,7 +31,13 @@ mod releases;
 mod resource;
 mod sha256;
 mod subject;
+#[cfg(test)]
+mod tests;
 mod ties;
+
+// The helpers in `tests` name the crate as its users do.
+#[cfg(test)]
+extern crate self as straightway_mirrors;
 
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
 pub use digest::{Algorithm, Digest, Hasher};

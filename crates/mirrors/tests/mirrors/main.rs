@@ -8,7 +8,6 @@ mod digests;
 mod entries;
 mod every_kind;
 mod filter;
-mod hubs;
 mod install_plans;
 mod lists;
 mod memory;
@@ -21,6 +20,7 @@ mod registries;
 mod releases;
 mod repodata;
 mod rewriter;
+#[allow(dead_code, reason = "the unit tests of the kinds share it")]
 mod table;
 mod ties;
 mod xet;

@@ -7,5 +7,7 @@ pub(crate) mod lfs;
 pub(crate) mod paths;
 pub(crate) mod preset;
 pub(crate) mod record;
+#[cfg(test)]
+mod tests;
 mod writes;
 pub(crate) mod xet;

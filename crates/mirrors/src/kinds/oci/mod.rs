@@ -2,3 +2,5 @@
 pub(crate) mod manifest;
 pub(crate) mod preset;
 pub mod record;
+#[cfg(test)]
+mod tests;

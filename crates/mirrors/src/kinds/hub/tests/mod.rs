@@ -1,0 +1,2 @@
+//! The hub's paths, lists, large files and records.
+mod preset;
