@@ -9,7 +9,6 @@ mod entries;
 mod every_kind;
 mod filter;
 mod install_plans;
-mod lists;
 mod memory;
 mod names;
 mod packages;

@@ -1,2 +1,3 @@
 //! The hub's paths, lists, large files and records.
+mod lists;
 mod preset;

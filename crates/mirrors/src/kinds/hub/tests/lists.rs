@@ -5,7 +5,8 @@ use http::{HeaderMap, Response};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use straightway_mirrors::{
+
+use crate::{
     FileTable, HubRepository, HubRequest, ListError, ListingScanner, TableRow, UpstreamLocation,
     find_preset,
 };
