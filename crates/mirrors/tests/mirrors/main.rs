@@ -22,4 +22,3 @@ mod rewriter;
 #[allow(dead_code, reason = "the unit tests of the kinds share it")]
 mod table;
 mod ties;
-mod xet;

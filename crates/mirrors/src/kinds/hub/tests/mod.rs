@@ -1,3 +1,4 @@
 //! The hub's paths, lists, large files and records.
 mod lists;
 mod preset;
+mod xet;

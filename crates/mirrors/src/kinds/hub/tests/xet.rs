@@ -2,12 +2,12 @@
 use http::{Method, Response};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use straightway_mirrors::{
+
+use crate::tests::table::{filled, headers, preset};
+use crate::{
     Client, HIDE_XET, LfsBatch, LfsBatchResponse, LfsObject, ReadOnlyPost, Rewriter,
     XET_CHUNK_BYTES, XET_THRESHOLD_BYTES, XetRequest, XetRevision, XetTermLayout, announce_xet,
 };
-
-use crate::table::{filled, headers, preset};
 
 #[test]
 fn only_a_file_that_needs_it_is_offered_by_xet_and_only_at_the_node() {
