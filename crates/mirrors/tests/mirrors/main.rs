@@ -8,7 +8,6 @@ mod digests;
 mod entries;
 mod every_kind;
 mod filter;
-mod install_plans;
 mod memory;
 mod names;
 mod packages;

@@ -8,4 +8,6 @@ pub(crate) mod record;
 mod rules;
 mod select;
 pub(crate) mod table;
+#[cfg(test)]
+mod tests;
 pub(crate) mod upload;

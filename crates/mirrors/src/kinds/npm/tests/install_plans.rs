@@ -1,9 +1,9 @@
 //! What a plan guesses from audits and documents, and how far it runs ahead of its client.
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
-use straightway_mirrors::{Guess, InstallItem, InstallPlan, find_preset};
 
-use crate::table::read_table;
+use crate::tests::table::read_table;
+use crate::{Guess, InstallItem, InstallPlan, find_preset};
 
 fn item_at(path: &str, accept: &'static str) -> Option<InstallItem> {
     find_preset("npm")?.family().installs()?.item_at(path, accept)

@@ -1,0 +1,2 @@
+//! npm's paths, documents, records, uploads and installs.
+mod install_plans;
