@@ -16,7 +16,6 @@ mod page_writer;
 mod read_only;
 mod registries;
 mod releases;
-mod repodata;
 mod rewriter;
 #[allow(dead_code, reason = "the unit tests of the kinds share it")]
 mod table;

@@ -2,3 +2,5 @@
 mod codec;
 pub(crate) mod preset;
 pub(crate) mod repodata;
+#[cfg(test)]
+mod tests;

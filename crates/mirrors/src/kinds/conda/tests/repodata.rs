@@ -3,8 +3,9 @@ use std::io::{Read as _, Write as _};
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use straightway_mirrors::RepodataFormat::{self, Bzip2, Json, Shards, Zstd};
-use straightway_mirrors::{DocumentError, RepodataRewriter};
+
+use crate::RepodataFormat::{self, Bzip2, Json, Shards, Zstd};
+use crate::{DocumentError, RepodataRewriter};
 
 const FORMATS: &[RepodataFormat] = &[Shards, Zstd, Bzip2, Json];
 

@@ -1,0 +1,2 @@
+//! conda's paths and indexes.
+mod repodata;
