@@ -265,3 +265,42 @@ fn is_package_file(name: &str) -> bool {
         || name.contains(".tar.")
         || name.contains(".diff.")
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::table::{CHANGING_FILE, PACKAGE, PASSED, assert_kind, filled, resource};
+
+    #[test]
+    fn apt_keeps_packages_and_hashed_indexes_for_ever() {
+        assert_kind(
+            "apt",
+            PACKAGE,
+            &[
+                "pool/main/a/a/a_1%3a2_all.deb",
+                "debian/pool/a.deb",
+                "pool/a_1.orig.tar.xz",
+                "pool/a_1-1.diff.gz",
+                "a_1.0_amd64.deb",
+                "dists/s/main/by-hash/SHA1/{40}",
+            ],
+        );
+        assert_kind(
+            "apt",
+            CHANGING_FILE,
+            &[
+                "dists/s/InRelease",
+                "dists/s/main/binary-all/Packages.xz",
+                "dists/s/current/netboot.tar.gz",
+                "a_current_amd64.deb",
+                "dists/s/by-hash/SHA256/index.html",
+            ],
+        );
+        assert_kind("apt", PASSED, &["", "pool/"]);
+        for (path, digest) in [
+            ("s/by-hash/SHA256/{64}", "sha256:{64}"),
+            ("s/by-hash/SHA512/{64}{64}", "sha512:{64}{64}"),
+        ] {
+            assert_eq!(resource("apt", path, "").digest.unwrap().to_string(), filled(digest));
+        }
+    }
+}

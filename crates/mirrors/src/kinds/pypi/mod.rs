@@ -8,4 +8,6 @@ pub(crate) mod record;
 mod rules;
 mod select;
 mod table;
+#[cfg(test)]
+mod tests;
 mod upload;

@@ -1,2 +1,3 @@
 //! conda's paths and indexes.
+mod preset;
 mod repodata;

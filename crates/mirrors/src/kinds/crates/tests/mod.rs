@@ -1,4 +1,6 @@
 //! Cargo's lock, its choice of a version, its records and its index.
+mod preset;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::read_to_string;
 

@@ -1,2 +1,3 @@
 //! npm's paths, documents, records, uploads and installs.
 mod install_plans;
+mod preset;

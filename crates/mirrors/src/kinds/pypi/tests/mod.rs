@@ -1,0 +1,2 @@
+//! Python's paths, pages, records and uploads.
+mod preset;
