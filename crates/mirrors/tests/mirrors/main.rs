@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper that fails is a failed test")]
 
 mod any_package;
+mod archives;
 mod bundle_limits;
 mod bundles;
 mod digests;

@@ -1,3 +1,4 @@
 //! npm's paths, documents, records, uploads and installs.
 mod install_plans;
 mod preset;
+mod upload;

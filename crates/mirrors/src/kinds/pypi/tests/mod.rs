@@ -1,2 +1,3 @@
 //! Python's paths, pages, records and uploads.
 mod preset;
+mod upload;
