@@ -7,5 +7,7 @@ pub(crate) mod any_package;
 pub(crate) mod archives;
 #[path = "../../tests/mirrors/packing.rs"]
 pub(crate) mod packing;
+#[path = "../../tests/mirrors/release_tables.rs"]
+pub(crate) mod release_tables;
 #[path = "../../tests/mirrors/table.rs"]
 pub(crate) mod table;

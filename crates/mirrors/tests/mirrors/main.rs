@@ -16,6 +16,7 @@ mod packing;
 mod page_writer;
 mod read_only;
 mod registries;
+mod release_tables;
 mod releases;
 mod rewriter;
 #[allow(dead_code, reason = "the unit tests of the kinds share it")]

@@ -1,4 +1,5 @@
 //! npm's paths, documents, records, uploads and installs.
 mod install_plans;
 mod preset;
+mod table;
 mod upload;

@@ -1,3 +1,4 @@
 //! Python's paths, pages, records and uploads.
 mod preset;
+mod table;
 mod upload;
