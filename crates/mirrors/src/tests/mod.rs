@@ -5,6 +5,8 @@
 pub(crate) mod any_package;
 #[path = "../../tests/mirrors/archives.rs"]
 pub(crate) mod archives;
+#[path = "../../tests/mirrors/made_pages.rs"]
+pub(crate) mod made_pages;
 #[path = "../../tests/mirrors/packing.rs"]
 pub(crate) mod packing;
 #[path = "../../tests/mirrors/release_tables.rs"]

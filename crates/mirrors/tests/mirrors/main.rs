@@ -9,6 +9,8 @@ mod digests;
 mod entries;
 mod every_kind;
 mod filter;
+#[allow(dead_code, reason = "the unit tests of the kinds share it")]
+mod made_pages;
 mod memory;
 mod names;
 mod packages;

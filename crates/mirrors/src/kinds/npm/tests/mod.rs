@@ -1,5 +1,6 @@
 //! npm's paths, documents, records, uploads and installs.
 mod install_plans;
+mod page_writer;
 mod preset;
 mod table;
 mod upload;
