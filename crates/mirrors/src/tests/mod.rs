@@ -9,6 +9,8 @@ pub(crate) mod archives;
 pub(crate) mod made_pages;
 #[path = "../../tests/mirrors/packing.rs"]
 pub(crate) mod packing;
+#[path = "../../tests/mirrors/records.rs"]
+pub(crate) mod records;
 #[path = "../../tests/mirrors/release_tables.rs"]
 pub(crate) mod release_tables;
 #[path = "../../tests/mirrors/table.rs"]

@@ -17,6 +17,7 @@ mod packages;
 mod packing;
 mod page_writer;
 mod read_only;
+mod records;
 mod registries;
 mod release_tables;
 mod releases;

@@ -1,4 +1,5 @@
 //! The hub's paths, lists, large files and records.
 mod lists;
 mod preset;
+mod record;
 mod xet;

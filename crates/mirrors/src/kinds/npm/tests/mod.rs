@@ -2,5 +2,6 @@
 mod install_plans;
 mod page_writer;
 mod preset;
+mod record;
 mod table;
 mod upload;

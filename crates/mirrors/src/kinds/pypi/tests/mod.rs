@@ -1,5 +1,6 @@
 //! Python's paths, pages, records and uploads.
 mod page_writer;
 mod preset;
+mod record;
 mod table;
 mod upload;
