@@ -99,3 +99,16 @@ pub(crate) fn assert_found(
         assert_eq!(entry, expected, "{path} in pieces of {step}");
     }
 }
+
+pub(crate) fn found(
+    name: &str,
+    index: &str,
+    path: &str,
+    document: &[u8],
+    step: usize,
+) -> Option<IndexEntry> {
+    let search = preset(name).family().search_in(index, path, &format!("/{path}"))?;
+    let table = read_table(name, index, document, step);
+    let mut entry = IndexEntry::default();
+    search.run(&table, &mut entry).then_some(entry)
+}

@@ -1,19 +1,10 @@
 //! Which paths belong together, and what an index says about its files.
-use std::io::Write as _;
-
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;
-use straightway_mirrors::{IndexEntry, PRESETS};
+use straightway_mirrors::PRESETS;
 
-use crate::table::{SHA256, filled, preset, read_table};
-
-fn found(name: &str, index: &str, path: &str, document: &[u8], step: usize) -> Option<IndexEntry> {
-    let search = preset(name).family().search_in(index, path, &format!("/{path}"))?;
-    let table = read_table(name, index, document, step);
-    let mut entry = IndexEntry::default();
-    search.run(&table, &mut entry).then_some(entry)
-}
+use crate::table::{SHA256, filled, found, preset};
 
 #[test]
 fn a_file_is_in_a_family_of_its_index() {
@@ -64,29 +55,6 @@ fn a_write_names_its_repository_and_a_query_none() {
 }
 
 #[test]
-fn apt_reads_release_files_and_lists_of_packages() {
-    let digest = |entry: Option<IndexEntry>| Some(entry?.digest?.hex());
-    let release = filled("SHA1:\n {40} 1 m/Packages\nSHA256:\n {64} 1 m/Packages\n {64} 1 ../a\n");
-    let entry = found("apt", "s/InRelease", "s/m/Packages", release.as_bytes(), 7);
-    assert_eq!(digest(entry).as_deref(), Some(SHA256));
-    let members = preset("apt").members("s/InRelease", release.as_bytes());
-    let members: Vec<_> = members.iter().map(|member| [&*member.path, &*member.by_hash]).collect();
-    assert_eq!(members, [["s/m/Packages", &filled("s/m/by-hash/SHA256/{64}")]]);
-
-    let list = filled("Filename: b_1_all.deb\n\nSHA256: {64}\r\nFilename: ./a_1+b_all.deb\n");
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(list.as_bytes()).unwrap();
-    for (index, bytes) in
-        [("r/Packages", list.into()), ("r/Packages.gz", encoder.finish().unwrap())]
-    {
-        let of = |path| digest(found("apt", index, path, &bytes, 7));
-        assert_eq!(of("r/a_1%2Bb_all.deb").as_deref(), Some(SHA256));
-        assert_eq!([of("r/b_1_all.deb"), of("r/xa_1+b_all.deb")], [None, None]);
-        assert_eq!(of("other/a_1+b_all.deb"), None, "it is of another repository");
-    }
-}
-
-#[test]
 fn a_search_skips_an_overlong_element_and_ends_in_an_overlong_list() {
     let file = json!({ "url": "/a-1.zip", "hashes": { "sha256": SHA256 } });
     let page = json!({ "files": [{ "url": "/a-1.zip", "x": "x".repeat(8 << 20) }, file] });
@@ -98,20 +66,6 @@ fn a_search_skips_an_overlong_element_and_ends_in_an_overlong_list() {
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
-    #[test]
-    fn pypi_finds_a_file_among_any_others_in_json(
-        texts in prop::collection::vec(r#"[\[\]{}"\\a é]{0,8}"#, 0..5),
-        step in 1..50usize,
-    ) {
-        let other = |text| json!({ "url": text, "yanked": text, "hashes": { "a": [text] } });
-        let mut files: Vec<_> = texts.iter().map(other).collect();
-        files.push(json!({ "url": "/a-1%2B2.zip?s=1", "core-metadata": { "sha256": SHA256 } }));
-        let page = format!(" {}", json!({ "alternates": texts, "files": files }));
-        let entry = found("pypi", "", "a-1+2.zip.metadata", page.as_bytes(), step).unwrap();
-        prop_assert_eq!(entry.link.unwrap(), "/a-1%2B2.zip.metadata?s=1");
-        prop_assert_eq!(entry.digest.unwrap().hex(), SHA256);
-    }
 
     #[test]
     fn no_search_depends_on_the_pieces(

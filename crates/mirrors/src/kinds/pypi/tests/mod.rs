@@ -2,5 +2,6 @@
 mod page_writer;
 mod preset;
 mod record;
+mod search;
 mod table;
 mod upload;
