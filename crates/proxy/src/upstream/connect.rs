@@ -6,18 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use http::header::PROXY_AUTHORIZATION;
 use http::uri::{Authority, Scheme};
 use http::{Uri, request};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::Instant;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::addresses::{connect_to_any, look_up};
 use super::connection::{RequestSender, start_http1};
 use super::error::OriginError;
 use super::member_pin::{MemberCertificatePin, PIN_LIFETIME, pinned_tls_config};
@@ -27,8 +26,8 @@ use crate::route::{OutgoingProxy, RouteSettings, ServerTrust, is_public};
 /// Timeout for the DNS lookup that checks whether a host is public when an outgoing proxy is used. It is short, because DNS may be
 /// unavailable behind a proxy.
 const DNS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay before the next address is tried in parallel with the current one (RFC 8305 §5).
-const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The least time that a lookup may take. The system's resolver repeats a lost query after five seconds.
+const MIN_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The address of a server, and the protocol to use.
 #[derive(Debug)]
@@ -100,8 +99,20 @@ impl ServerAddress {
     }
 
     /// Opens a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-    pub(super) async fn open(&self) -> Result<RequestSender, OriginError> {
-        let mut stream = self.dial().await?;
+    /// `connect_timeout` begins once the addresses are known.
+    pub(super) async fn open(
+        &self,
+        connect_timeout: Duration,
+    ) -> Result<RequestSender, OriginError> {
+        let addresses = timeout(connect_timeout.max(MIN_LOOKUP_TIMEOUT), self.resolve()).await;
+        let addresses = addresses.map_err(|_| OriginError::TimedOut)??;
+        timeout(connect_timeout, self.connect(&addresses))
+            .await
+            .map_err(|_| OriginError::TimedOut)?
+    }
+
+    async fn connect(&self, addresses: &[SocketAddr]) -> Result<RequestSender, OriginError> {
+        let mut stream = self.dial(addresses).await?;
         let Some(tls) = &self.tls else {
             return start_http1(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable);
         };
@@ -110,7 +121,9 @@ impl ServerAddress {
             tunnel::open(&mut stream, proxy, &server).await?;
         }
         let stream = match &self.certificate_pin {
-            Some(pin) => Box::pin(self.tls_handshake_with_member(stream, pin, tls)).await?,
+            Some(pin) => {
+                Box::pin(self.tls_handshake_with_member(stream, addresses, pin, tls)).await?
+            }
             None => {
                 self.tls_handshake(stream, tls.clone()).await.map_err(OriginError::unreachable)?
             }
@@ -118,8 +131,7 @@ impl ServerAddress {
         start_http1(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable)
     }
 
-    async fn dial(&self) -> Result<TcpStream, OriginError> {
-        let addresses = self.resolve().await?.into_iter();
+    async fn dial(&self, addresses: &[SocketAddr]) -> Result<TcpStream, OriginError> {
         let stream = connect_to_any(addresses).await.map_err(|error| self.connect_error(error))?;
         // Disable Nagle's algorithm, which would make a small request wait for the server's delayed ACK.
         stream.set_nodelay(true).map_err(OriginError::unreachable)?;
@@ -140,6 +152,7 @@ impl ServerAddress {
     async fn tls_handshake_with_member(
         &self,
         stream: TcpStream,
+        addresses: &[SocketAddr],
         pin: &MemberCertificatePin,
         tls: &Arc<ClientConfig>,
     ) -> Result<TlsStream<TcpStream>, OriginError> {
@@ -154,12 +167,12 @@ impl ServerAddress {
         if result.as_ref().is_err_and(is_tls_error) {
             let fresh_cert = pin.certificate(Duration::ZERO).await;
             if fresh_cert != pinned_cert {
-                let stream = self.dial().await?;
+                let stream = self.dial(addresses).await?;
                 result = self.tls_handshake(stream, config_for(fresh_cert)).await;
             }
         }
         if pinned_cert.is_some() && result.as_ref().is_err_and(is_tls_error) {
-            let stream = self.dial().await?;
+            let stream = self.dial(addresses).await?;
             result = self.tls_handshake(stream, tls.clone()).await;
         }
         result.map_err(OriginError::unreachable)
@@ -172,11 +185,12 @@ impl ServerAddress {
             if self.must_be_public && !self.seems_public().await {
                 return Err(forbidden());
             }
-            let addresses = lookup_host((proxy.host.as_str(), proxy.port)).await;
-            return Ok(addresses.map_err(|error| self.connect_error(error))?.collect());
+            return look_up(&proxy.host, proxy.port)
+                .await
+                .map_err(|error| self.connect_error(error));
         }
-        let addresses = lookup_host((self.host.as_str(), self.port)).await;
-        let mut addresses: Vec<_> = addresses.map_err(OriginError::unreachable)?.collect();
+        let mut addresses =
+            look_up(&self.host, self.port).await.map_err(OriginError::unreachable)?;
         if self.must_be_public {
             addresses.retain(|address| is_public(address.ip()));
             if addresses.is_empty() {
@@ -192,8 +206,7 @@ impl ServerAddress {
         if is_local_name(&self.host) {
             return false;
         }
-        let lookup = lookup_host((self.host.as_str(), self.port));
-        let lookup = tokio::time::timeout(DNS_CHECK_TIMEOUT, lookup).await;
+        let lookup = timeout(DNS_CHECK_TIMEOUT, look_up(&self.host, self.port)).await;
         lookup.into_iter().flatten().flatten().all(|address| is_public(address.ip()))
     }
 
@@ -223,33 +236,6 @@ impl fmt::Display for ServerAddress {
             write!(f, "{scheme}://[{}]:{}", self.host, self.port)
         } else {
             write!(f, "{scheme}://{}:{}", self.host, self.port)
-        }
-    }
-}
-
-/// Connects to the first address that answers. Each one gets a head start before the next one is tried as well, so that a host with
-/// one dead address is reached quickly.
-async fn connect_to_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
-    let mut pending_attempts = addresses.map(TcpStream::connect).peekable();
-    let mut running_attempts = FuturesUnordered::new();
-    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    loop {
-        match pending_attempts.next() {
-            Some(attempt) => running_attempts.push(attempt),
-            None if running_attempts.is_empty() => return Err(last_error),
-            None => {}
-        }
-        let result = if pending_attempts.peek().is_none() {
-            running_attempts.next().await
-        } else {
-            tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, running_attempts.next())
-                .await
-                .unwrap_or_default()
-        };
-        match result {
-            Some(Ok(stream)) => return Ok(stream),
-            Some(Err(error)) => last_error = error,
-            None => {}
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! This file chooses which of a route's origins gets a request. [`server`] sends the request to one server. [`connect`] opens connections,
 //! and [`pool`] keeps them for reuse. [`reader`] reads response bodies for the cache.
+mod addresses;
 mod body;
 mod bucket;
 mod bucket_answer;

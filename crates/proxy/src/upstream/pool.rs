@@ -414,18 +414,16 @@ impl ConnectionPermit {
             return Ok(self.into_connection(sender, true));
         }
         // Box the future. Connections are rarely opened, and this state is larger than all the rest of a request's future.
-        let attempt = Box::pin(self.server.address.open());
-        let attempt = tokio::time::timeout(timeout, attempt).await;
+        let attempt = Box::pin(self.server.address.open(timeout)).await;
         let mut skipped_until = self.server.skipped_until.lock();
         let error = match attempt {
-            Ok(Ok(sender)) => {
+            Ok(sender) => {
                 *skipped_until = None;
                 drop(skipped_until);
                 return Ok(self.into_connection(sender, false));
             }
-            Ok(Err(error @ OriginError::Forbidden(_))) => return Err(error),
-            Ok(Err(error)) => error,
-            Err(_) => OriginError::TimedOut,
+            Err(error @ OriginError::Forbidden(_)) => return Err(error),
+            Err(error) => error,
         };
         if skipped_until.is_none() && !self.server.counter.log_unreachable(&error) {
             let error: &dyn std::error::Error = &error;
