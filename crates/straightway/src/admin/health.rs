@@ -86,6 +86,8 @@ pub(super) struct HealthInputs<'a> {
     pub(super) losses: &'a [KeepLoss],
     pub(super) shortages: &'a [(String, ReplicaShortage)],
     pub(super) origins: &'a [OriginStats],
+    /// A variable such as `HTTPS_PROXY` that is set, although no route has an outgoing proxy.
+    pub(super) ignored_proxy_variable: Option<&'static str>,
     pub(super) cluster: Option<&'a ClusterHealthInputs>,
 }
 
@@ -178,7 +180,7 @@ impl Health {
                     status,
                     ReasonKind::Origin,
                     &stats.origin,
-                    &describe_outage(&stats.origin, outage),
+                    &describe_outage(&stats.origin, outage, signs.ignored_proxy_variable),
                 );
             }
         }
@@ -378,6 +380,7 @@ impl Health {
 fn describe_outage(
     origin: &str,
     Outage { fault, requests, age, is_mirrored, .. }: Outage,
+    ignored_proxy_variable: Option<&str>,
 ) -> String {
     let is_folder = origin.starts_with('/');
     let (problem, advice) = match fault {
@@ -391,10 +394,16 @@ fn describe_outage(
         OriginFault::Broken => ("sends broken responses", "check its log, and the network to it"),
         OriginFault::Status => ("answers with 5xx", "check its log"),
     };
-    let advice = if is_mirrored {
-        format!("its mirror serves what is stored, so if the service is yours, {advice}")
-    } else {
-        advice.to_owned()
+    let may_be_blocked =
+        !is_folder && matches!(fault, OriginFault::Unreachable | OriginFault::TimedOut);
+    let advice = match ignored_proxy_variable {
+        Some(variable) if may_be_blocked => format!(
+            "the node ignores {variable}, so if that is the way to the origin, put its value into the setting proxy; otherwise {advice}"
+        ),
+        _ if is_mirrored => {
+            format!("its mirror serves what is stored, so if the service is yours, {advice}")
+        }
+        _ => advice.to_owned(),
     };
     let failed_requests =
         if requests == 1 { "request".to_owned() } else { format!("{requests} requests") };
@@ -454,6 +463,7 @@ mod tests {
             shortages: &[],
             is_in_doubt: false,
             origins: &[],
+            ignored_proxy_variable: None,
             cluster: None,
         };
         let cluster = |has_leader, has_lease, silent| ClusterHealthInputs {

@@ -273,6 +273,7 @@ impl StatsSnapshot {
             shortages: &shortages,
             error_counts: node.recent_errors.sample(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
+            ignored_proxy_variable: health::ignored_proxy_variable(node),
             cluster: snapshot.cluster.as_ref().map(ClusterHealthInputs::from).as_ref(),
         });
         snapshot

@@ -5,7 +5,7 @@ use straightway_testing::wait_until;
 use crate::behind_routes::run;
 use crate::mirrors::Setup;
 use crate::origins::{Origin, Reply};
-use crate::process::Client;
+use crate::process::{Client, Node};
 
 /// The status, and the kind and subject of each reason. Checks that `stat` and `/metrics` have the same.
 #[track_caller]
@@ -126,4 +126,27 @@ fn an_offline_mirror_is_well_and_a_deleted_cache_file_is_not() {
         explanation.matches("is offline").count() == 1 && explanation.contains("export and import"),
         "{explanation}"
     );
+}
+
+#[test]
+fn a_node_that_reaches_nothing_points_from_the_variable_for_a_proxy_to_its_setting() {
+    let mut origin = Origin::start();
+    origin.stop();
+    let url = origin.url();
+    for (variable, flags, is_named) in [
+        ("HTTPS_PROXY", &[][..], true),
+        ("https_proxy", &["--proxy", &url][..], false),
+        ("UNRELATED", &[][..], false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let flags = [&["--size", "64MiB", "--origin", &url], flags].concat();
+        let mut command = Node::command(&dir.path().join("cache"), &flags);
+        command.env_clear().env(variable, url.replace("//", "//ann:secret@"));
+        let node = Node::spawn(command).unwrap();
+        assert_eq!(node.client().get("/a").unwrap().status, 502);
+        let health = node.stats()["health"].to_string();
+        assert!(health.contains("cannot be reached") && !health.contains("secret"), "{health}");
+        let names = [variable, "the setting proxy"].map(|text| health.contains(text));
+        assert_eq!(names, [is_named; 2], "{health}");
+    }
 }

@@ -1,6 +1,7 @@
 //! The health status as statistics.
 use super::stat::{self, Kind, Stat};
 use crate::admin::health::{self, Health};
+use crate::state::NodeState;
 
 /// Statistics of the node's health, under `health` in `/api/stats`.
 pub(in crate::admin) const HEALTH_STATS: &[Stat<Health>] = stats! {
@@ -30,4 +31,14 @@ pub(in crate::admin) fn count_reasons(
 pub(super) fn write_doc_rows(out: &mut String) {
     stat::write_rows(out, "health", "health", HEALTH_STATS);
     stat::write_rows(out, "health", "health", &[REASONS_STAT]);
+}
+
+/// Returns a variable that gives other programs an outgoing proxy, if it is set and no route has one.
+pub(super) fn ignored_proxy_variable(node: &NodeState) -> Option<&'static str> {
+    if node.proxy()?.routes.load().iter().any(|route| route.settings.proxy.is_some()) {
+        return None;
+    }
+    ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"]
+        .into_iter()
+        .find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
