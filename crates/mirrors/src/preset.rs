@@ -167,7 +167,7 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The answer in place of a service that cannot be reached, for a path that is about no package, such as a health check. `url` is the
+    /// The answer in place of a service that cannot be reached, for a path that has no [subject](Self::subject), such as a health check. `url` is the
     /// mirror's, with a trailing slash.
     fn stand_in(&self, _path: &str, _url: &str) -> Option<Response<String>> {
         None

@@ -33,6 +33,8 @@ const ACCEPT_ABBREVIATED: &str =
 
 /// The endpoints of npm that are followed by a token, as in `npm logout`.
 const TOKEN_FOLDERS: [&str; 2] = ["/-/user/token/", "/-/npm/v1/tokens/token/"];
+/// Followed by `NAME@VERSION`. pnpm reads the date of a locked version there.
+const ATTESTATIONS_FOLDER: &str = "-/npm/v1/attestations/";
 
 #[derive(Debug)]
 pub(crate) struct Npm;
@@ -201,6 +203,10 @@ impl Preset for Npm {
     }
 
     fn stand_in(&self, path: &str, _url: &str) -> Option<Response<String>> {
+        // pnpm then takes the date from the package's document. After another error, it would first retry for a minute.
+        if path.starts_with(ATTESTATIONS_FOLDER) {
+            return Some(self.absence(path, "no attestation of this version is stored"));
+        }
         (path == "-/ping").then(|| no_store_response(ACCEPT_FULL, "{}".to_owned()))
     }
 
@@ -214,6 +220,10 @@ impl Preset for Npm {
         let path = percent_decode(path);
         if parse_tarball_path(&path).is_some() || is_named_by_hash(&path) {
             return Some(Resource::package());
+        }
+        if is_attestation(&path) {
+            // The rules for names do not see this path, so the route's credentials must not open it.
+            return Some(Resource { is_guessed: true, ..Resource::index(None) });
         }
         let segment_count = path.split('/').count() - usize::from(path.starts_with('@'));
         // Exclude CouchDB endpoints such as `_session` and `_users`. No package name starts with an underscore.
@@ -287,7 +297,8 @@ impl Preset for Npm {
     fn ties(&self, path: &str) -> Option<IndexRelations> {
         match parse_tarball_path(path) {
             Some((name, _)) => Some(IndexRelations::file(name)),
-            None => (!is_named_by_hash(path)).then(|| IndexRelations::index(package_of(path))),
+            None if is_named_by_hash(path) || path.starts_with(ATTESTATIONS_FOLDER) => None,
+            None => Some(IndexRelations::index(package_of(path))),
         }
     }
 
@@ -299,6 +310,12 @@ impl Preset for Npm {
             package_path.filter(|package_path| !package_path.starts_with(['-', '_']));
         package_path.map(|package_path| package_of(package_path).to_owned()).into_iter().collect()
     }
+}
+
+/// Whether a percent-decoded path is that of a version's attestations.
+fn is_attestation(path: &str) -> bool {
+    let name = path.strip_prefix(ATTESTATIONS_FOLDER).and_then(|name| name.rsplit_once('@'));
+    name.is_some_and(|(package, version)| is_package(package) && !version.contains('/'))
 }
 
 fn document_resource(accept: &'static str) -> Resource {

@@ -86,3 +86,17 @@ fn a_moved_tag_keeps_its_former_version_while_the_registry_throttles() {
     service.origin.answers(&by_digest, [Reply::ok(new.clone())]);
     mirror.check(&tag, &[], &new);
 }
+
+#[test]
+fn an_attestation_serves_in_an_outage_and_is_absent_offline() {
+    const PATH: &str = "/-/npm/v1/attestations/@team/demo@1.0.0";
+    let service = Service::start(Kind::Npm, b"tarball");
+    service.origin.answers(PATH, [Reply::ok("{}"), Reply::status(503)]);
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    mirror.check(&format!("/npm{PATH}"), &[], b"{}");
+    mirror.wait_for_keys("attestations", 1);
+    mirror.check(&format!("/npm{PATH}"), &[], b"{}");
+    assert_eq!(service.origin.asked(PATH).len(), 2);
+    let offline = Mirror::start(&service.route(), &["--size", "64MiB", "--offline"]);
+    assert_eq!(offline.get(&format!("/npm{PATH}"), &[]).status, 404);
+}

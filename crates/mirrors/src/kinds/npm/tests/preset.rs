@@ -7,6 +7,7 @@ use crate::tests::table::{
 #[test]
 fn npm_tells_documents_from_tarballs() {
     assert_kind("npm", INDEX, &["a", "a/latest", "a/1.0.0", "@s%2fa", "@s/a", "%40s%2Fa/1.0.0"]);
+    assert_kind("npm", INDEX, &["-/npm/v1/attestations/a@1.0.0", "-/npm/v1/attestations/@s%2fa@1"]);
     assert_kind(
         "npm",
         PACKAGE,
@@ -25,6 +26,8 @@ fn npm_tells_documents_from_tarballs() {
             "-/whoami",
             "%2D/whoami",
             "-/npm/v1/tokens",
+            "-/npm/v1/attestations/a",
+            "-/npm/v1/attestations/a@1/b",
             "_session",
             "_users/me",
             "a/-/a-latest.tgz",
