@@ -24,6 +24,7 @@ use super::index_versions::{
 };
 use super::release_tables::{IndexSource, ReleaseTables};
 use crate::body::delivery::stream::Delivery;
+use crate::bounded_table::BoundedTable;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
@@ -55,6 +56,8 @@ pub(crate) struct PackageIndexes {
     server: ServerHandle,
     pub(super) tables: Arc<ReleaseTables>,
     pub(crate) index_versions: IndexVersionTracker,
+    /// The routes whose service has answered 429 for the document of a single version.
+    throttled_routes: BoundedTable<(), 256>,
 }
 
 impl PackageIndexes {
@@ -63,7 +66,13 @@ impl PackageIndexes {
         server: ServerHandle,
         tables: Arc<ReleaseTables>,
     ) -> Self {
-        Self { entries, server, tables, index_versions: IndexVersionTracker::default() }
+        Self {
+            entries,
+            server,
+            tables,
+            index_versions: IndexVersionTracker::default(),
+            throttled_routes: BoundedTable::default(),
+        }
     }
 
     /// Serves an index or a listed file. Tracks which index version clients have received, so that they get the files that match that

@@ -100,3 +100,17 @@ fn an_attestation_serves_in_an_outage_and_is_absent_offline() {
     let offline = Mirror::start(&service.route(), &["--size", "64MiB", "--offline"]);
     assert_eq!(offline.get(&format!("/npm{PATH}"), &[]).status, 404);
 }
+
+#[test]
+fn after_a_429_for_the_document_of_a_version_the_digests_come_from_that_of_the_package() {
+    let service = Service::start(Kind::Npm, b"file");
+    for version in 0..4 {
+        service.origin.answers(&format!("/demo/1.0.{version}"), [Reply::status(429)]);
+    }
+    (1..4).for_each(|_| service.publish(b"file"));
+    let mirror = Mirror::of(&service);
+    (0..3).for_each(|release| drop(mirror.check(&service.path(release), &[], b"file")));
+    service.state().wrong_downloads = 1;
+    mirror.check_cut(&service.path(3));
+    assert_eq!(service.origin.count(|asked| asked.target.starts_with("/demo/1.0.")), 1);
+}

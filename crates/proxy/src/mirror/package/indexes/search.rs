@@ -1,5 +1,6 @@
 //! Reads what the origin's index says about a file: its link and its digest. The documents come through the cache.
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
@@ -15,9 +16,18 @@ use crate::mirror::service_calls::IndexReadError;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::route::{IndexPage, LocatedResource, MirrorRouting, Route, spelling};
+use crate::route::{IndexPage, LocatedResource, MirrorRouting, Route, place_of, spelling};
 use crate::upstream::refusal::refusal_in;
 use crate::upstream::{StatusClass, advisory_headers};
+
+/// How long the documents of single versions are asked for last, after the service has answered 429 for one. Installers do not need them,
+/// so a service may limit them more than the documents of packages.
+const THROTTLE_PERIOD: Duration = Duration::from_mins(10);
+
+fn is_of_one_version(preset: &dyn Preset, index: &IndexPath) -> bool {
+    let subject = preset.subject(&place_of(&index.path, 0, false));
+    subject.is_some_and(|subject| subject.version.is_some())
+}
 
 /// Returns a second path under which to look for a file of another host in the origin's index. Applies if the origin is another Straightway
 /// mirror, which links to its imported files without their host. It serves the same bytes at both paths, so the link's digest applies to
@@ -75,7 +85,11 @@ impl PackageIndexes {
                 spelling::path(request.original.path_and_query.path()).into_owned();
             let mut paths = vec![requested_path.clone()];
             paths.extend(imported_path(&request.route, &mirror_request.located));
-            let (path, indexes) = indexes();
+            let (path, mut indexes) = indexes();
+            let throttled = self.throttled_routes.get(request.route.name());
+            if throttled.is_some_and(|((), age)| age < THROTTLE_PERIOD) {
+                indexes.sort_by_key(|index| is_of_one_version(preset, index));
+            }
             for file_path in paths {
                 for index in &indexes {
                     let mut next_source = Some(if must_revalidate {
@@ -97,6 +111,12 @@ impl PackageIndexes {
                             )
                             .await
                             .unwrap_or_else(|error| {
+                                if let IndexReadError::Outage(StatusCode::TOO_MANY_REQUESTS, _) =
+                                    error
+                                    && is_of_one_version(preset, index)
+                                {
+                                    self.throttled_routes.insert(request.route.name(), ());
+                                }
                                 first_error.get_or_insert(error);
                                 None
                             });
