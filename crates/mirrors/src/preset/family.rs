@@ -75,6 +75,12 @@ pub trait PackageKind: Preset {
         None
     }
 
+    /// Whether a bucket's `AccessDenied` may stand for a page that does not exist. Clients that ask several indexes for each package
+    /// overlook it only under the bucket's own name.
+    fn has_indexes_in_buckets(&self) -> bool {
+        false
+    }
+
     /// The page that lists all versions of `package`, below an [index's folder](Self::index_folder) and in the form that installers ask for.
     fn page_of(&self, _package: &str) -> Option<IndexPath> {
         None

@@ -22,6 +22,7 @@ use crate::request::ProxyRequest;
 use crate::store::attributes::{self, DecodedAttributes, SliceLayout};
 use crate::store::centre_file::CentreFile;
 use crate::store::decode_cache::decode_cached;
+use crate::store::error::StoreError;
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
 use crate::store::marker::{MissedPurgeTracker, PurgeMarker};
@@ -432,6 +433,15 @@ impl ResponseStore {
     /// Returns the first `max_keys` keys with `prefix`, in order. May include the keys of purged responses.
     pub(crate) async fn sorted_keys(&self, prefix: &str, max_keys: usize) -> Vec<String> {
         self.cache.sorted_keys(prefix, max_keys).await
+    }
+
+    /// Like [`Self::sorted_keys`], but fails if the disk is stalled or the list of keys is incomplete.
+    pub(crate) async fn try_sorted_keys(
+        &self,
+        prefix: &str,
+        max_keys: usize,
+    ) -> Result<Vec<String>, StoreError> {
+        self.cache.try_sorted_keys(prefix, max_keys).await
     }
 
     /// Like [`Self::sorted_keys`], but begins after the key `after`.

@@ -309,6 +309,27 @@ async fn strip_error_body(
     Ok(Response::from_parts(head, BodySource::Memory(Bytes::new())))
 }
 
+/// Whether `response` is a 403 in XML, as buckets send it.
+pub(crate) fn is_bucket_refusal(response: &Response<OriginBody>) -> bool {
+    let media_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    response.status() == StatusCode::FORBIDDEN
+        && media_type.is_some_and(|media_type| media_type.contains("/xml"))
+}
+
+/// Whether a bucket's refusal is `AccessDenied`. Reads the body into memory, and drops one that is too long or too slow.
+pub(crate) async fn is_access_denied(response: &mut Response<OriginBody>) -> bool {
+    let body = std::mem::replace(response.body_mut(), OriginBody::empty());
+    let body = timeout(MESSAGE_TIMEOUT, Limited::new(body, MAX_MESSAGE_BYTES).collect()).await;
+    let body = if let Ok(Ok(body)) = body { body.to_bytes() } else { Bytes::new() };
+    let error = quick_xml::de::from_reader::<_, BucketError>(&*body);
+    if body.is_empty() {
+        response.headers_mut().remove(CONTENT_ENCODING);
+    }
+    response.headers_mut().insert(CONTENT_LENGTH, body.len().into());
+    *response.body_mut() = OriginBody::from_bytes(body);
+    error.is_ok_and(|error| error.code == "AccessDenied")
+}
+
 async fn read_body(
     body: BodySource,
     server: &PooledServer,

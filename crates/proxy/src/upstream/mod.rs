@@ -43,6 +43,7 @@ use rustls::ClientConfig;
 
 pub use body::OriginBody;
 pub use bucket::{BucketObject, BucketPage};
+pub(crate) use bucket::{is_access_denied, is_bucket_refusal};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 pub(crate) use filtered::BodyFilter;

@@ -79,6 +79,10 @@ impl PackageKind for PyPi {
         Some("simple/")
     }
 
+    fn has_indexes_in_buckets(&self) -> bool {
+        true
+    }
+
     fn page_of(&self, project: &str) -> Option<IndexPath> {
         Some(IndexPath { path: format!("{project}/"), resource: page_resource(ACCEPT_JSON) })
     }

@@ -5,6 +5,7 @@ use futures_util::StreamExt as _;
 use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, VIA};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use straightway_mirrors::{Resource, StorageForm};
 use thiserror::Error;
 
 use super::cache::MirrorEntries;
@@ -42,6 +43,15 @@ pub(crate) struct MirrorReader<'a> {
 pub(crate) struct NodePath {
     pub(crate) path_and_query: PathAndQuery,
     pub(crate) located: Arc<LocatedResource>,
+}
+
+impl NodePath {
+    /// The same path, stored in another form.
+    pub(crate) fn in_form(&self, form: StorageForm, accept: &'static str) -> Self {
+        let resource = Resource { form, accept, ..self.located.resource.clone() };
+        let located = Arc::new(LocatedResource { resource, ..(*self.located).clone() });
+        Self { located, path_and_query: self.path_and_query.clone() }
+    }
 }
 
 /// Why a mirror could not read a document that it needs itself, such as a file list or a package index.

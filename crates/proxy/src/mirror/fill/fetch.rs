@@ -1,5 +1,6 @@
 //! Sends the cache's requests to a mirrored service, and normalizes the responses so that ordinary HTTP caching rules apply.
 mod bodiless;
+mod bucket_denial;
 mod digest;
 mod early_download;
 
@@ -97,7 +98,7 @@ impl<'a> EntryFetch<'a> {
                 }
             }
         };
-        let followed = followed.map_err(IndexReadError::Error)?;
+        let mut followed = followed.map_err(IndexReadError::Error)?;
         let place = &self.mirror_request.located.place;
         let present_name = renamed::stated_name(self.preset, place, &followed);
         if let Some(mut refusal) = self.refusal_of(&followed, present_name.as_ref()) {
@@ -105,16 +106,10 @@ impl<'a> EntryFetch<'a> {
             drain(followed.response.into_body()).await;
             return Ok(refusal);
         }
-        let mut stored_headers = fields::headers_to_store(
-            &self.request.route,
-            self.preset,
-            self.mirror_request,
-            &followed,
-        );
-        // Other repositories may share a body.
-        if !matches!(step, MirrorStep::Body(_)) {
-            stored_headers.extend(present_name.map(|name| (PRESENT_NAME_HEADER, name)));
+        if matches!(followed.response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            self.judge_bucket_denial(&mut followed).boxed().await;
         }
+        let mut stored_headers = self.headers_to_store(&followed, present_name);
         let kept = self.kept_guard();
         let is_file = !matches!(resource.form, StorageForm::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
@@ -165,6 +160,21 @@ impl<'a> EntryFetch<'a> {
             (MirrorStep::Name, _) => Ok(to_name_entry(response)),
             _ => self.check_empty(&method, response).map_err(IndexReadError::Error),
         }
+    }
+
+    fn headers_to_store(
+        &self,
+        followed: &FollowedResponse,
+        present_name: Option<HeaderValue>,
+    ) -> HeaderMap {
+        let route = &self.request.route;
+        let mut headers =
+            fields::headers_to_store(route, self.preset, self.mirror_request, followed);
+        // Other repositories may share a body.
+        if !matches!(self.mirror_request.step, MirrorStep::Body(_)) {
+            headers.extend(present_name.map(|name| (PRESENT_NAME_HEADER, name)));
+        }
+        headers
     }
 
     /// Returns the answer for the cache if rules have refused the request, or refuse the repository to which a centre was redirected.

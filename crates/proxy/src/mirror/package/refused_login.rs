@@ -2,7 +2,6 @@
 //!
 //! All files of a model or an image lie in its folder. Those of a package may lie anywhere, so its page and its records name them too.
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use http::StatusCode;
 use straightway_mirrors::record::ArtifactRecord;
@@ -12,7 +11,7 @@ use super::made_pages::PageSource;
 use crate::mirror::entries::{MirrorReader, NodePath, RecordReader};
 use crate::records::Revocation;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::route::{LocatedResource, place_of};
+use crate::route::place_of;
 
 /// A request about a package, as seen by the refused login.
 struct RefusedPackage<'a> {
@@ -69,7 +68,7 @@ impl RefusedPackage<'_> {
         let Self { reader, path, .. } = self;
         let cache = &reader.entries.cache;
         let root = &path.located.root;
-        let file = in_form(path, StorageForm::File, Resource::ACCEPT_ANY);
+        let file = path.in_form(StorageForm::File, Resource::ACCEPT_ANY);
         let mut ends = reader.key_suffixes(&file, MirrorStep::Name);
         ends.extend(reader.key_suffixes(&file, MirrorStep::Whole));
         let pages = self.pages();
@@ -112,7 +111,7 @@ impl RefusedPackage<'_> {
         let Some(page) = page else { return Vec::new() };
         let Resource { form, accept, .. } = page.located.resource;
         let formats = [accept].into_iter().chain(self.preset.other_form(accept));
-        formats.map(|accept| in_form(&page, form, accept)).collect()
+        formats.map(|accept| page.in_form(form, accept)).collect()
     }
 
     /// Returns the keys of the recorded files, and of the stored files on the login's `pages`. Other members may have them.
@@ -158,12 +157,6 @@ impl RefusedPackage<'_> {
                 .collect(),
         )
     }
-}
-
-fn in_form(path: &NodePath, form: StorageForm, accept: &'static str) -> NodePath {
-    let resource = Resource { form, accept, ..path.located.resource.clone() };
-    let located = Arc::new(LocatedResource { resource, ..(*path.located).clone() });
-    NodePath { located, path_and_query: path.path_and_query.clone() }
 }
 
 /// The part of a key or a link that all signatures and entries of a file share.

@@ -39,7 +39,7 @@ fn keeps(mirror: &Mirror) -> Vec<Value> {
     api(mirror, "GET", "/api/keeps", &Value::Null).json()["keeps"].as_array().unwrap().clone()
 }
 
-fn purge(mirror: &Mirror, what: &Value) {
+pub(super) fn purge(mirror: &Mirror, what: &Value) {
     assert_eq!(api(mirror, "POST", "/api/purge", what).status, 200);
 }
 

@@ -2,6 +2,7 @@
 mod ahead;
 mod base_urls;
 mod branches;
+mod bucket_indexes;
 mod catalogue;
 mod codings;
 mod costs;
