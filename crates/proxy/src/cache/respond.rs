@@ -179,7 +179,13 @@ impl Responder<'_> {
             self.headers.insert(VERIFIED_HEADER, sums);
             reader.promised_verified = true;
         }
-        Ok(ProxyBody::Stream(Delivery::new(reader, end.map(|end| end - start))))
+        let mut delivery = Delivery::new(reader, end.map(|end| end - start));
+        if let CachedBody::Arriving(body) = self.grant.body()
+            && (start, end) == (0, self.grant.body().len())
+        {
+            delivery.download_id = Some(body.id);
+        }
+        Ok(ProxyBody::Stream(delivery))
     }
 
     /// Builds a `multipart/byteranges` body for `ranges` of a file of `len` bytes (RFC 9110 §14.6).

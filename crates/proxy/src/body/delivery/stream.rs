@@ -15,22 +15,25 @@ use crate::error::ProxyError;
 pub struct Delivery {
     bytes: Pin<Box<dyn Stream<Item = Result<Bytes, ProxyError>> + Send>>,
     len: Option<u64>,
+    /// If the bytes are all those of a [`SharedBody`](crate::shared::transfer::shared_body::SharedBody), its number.
+    pub(crate) download_id: Option<u64>,
 }
 
 impl Delivery {
     pub(crate) fn new(reader: DeliveryReader, len: Option<u64>) -> Self {
-        Self { bytes: Box::pin(read(reader)), len }
+        Self::from_stream(read(reader), len)
     }
 
     pub(crate) fn from_origin(origin: OriginStream, len: Option<u64>) -> Self {
         let bytes = stream::try_unfold(Box::new(origin), |mut origin| async move {
             Ok(origin.next().await?.map(|bytes| (bytes, origin)))
         });
-        Self { bytes: Box::pin(bytes), len }
+        Self::from_stream(bytes, len)
     }
 
     pub(crate) fn from_bytes(bytes: Bytes) -> Self {
-        Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
+        let len = bytes.len() as u64;
+        Self::from_stream(stream::iter([Ok(bytes)]), Some(len))
     }
 
     /// Wraps any stream of bytes. `len` is the total length, if known.
@@ -38,7 +41,7 @@ impl Delivery {
         bytes: impl Stream<Item = Result<Bytes, ProxyError>> + Send + 'static,
         len: Option<u64>,
     ) -> Self {
-        Self { bytes: Box::pin(bytes), len }
+        Self { bytes: Box::pin(bytes), len, download_id: None }
     }
 
     /// Wraps a stream that yields a body of `len` bytes in batches of chunks.
@@ -58,7 +61,7 @@ impl Delivery {
         let framing = |bytes| stream::iter([Ok(bytes)]);
         let parts = stream::iter(parts)
             .flat_map(move |(part_header, part)| framing(part_header).chain(part));
-        Self { bytes: Box::pin(parts.chain(framing(closing_boundary))), len: Some(len) }
+        Self::from_stream(parts.chain(framing(closing_boundary)), Some(len))
     }
 
     /// The total length in bytes, if it is known.

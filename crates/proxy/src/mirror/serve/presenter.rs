@@ -1,10 +1,14 @@
 //! The last step of a mirror's answer, which gives a document the links, the coding and the `ETag` for its client.
+use std::hash::Hash;
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_LENGTH, ETAG, VARY};
 use http::{HeaderValue, StatusCode};
 use straightway_cache::Object;
 use straightway_mirrors::StorageForm;
+use tokio::time::{Instant, timeout_at};
 
 use super::hot::MAX_GENERATED_PAGE_BYTES;
 use super::public_links::use_public_links;
@@ -20,61 +24,108 @@ use crate::request::mirrored::set_header;
 
 /// A longer compressed page with public links is made for each request. This is about 40 MB of text.
 const MAX_PUBLIC_PAGE_BYTES: usize = 6 << 20;
+/// A client gets nothing while its page is buffered, so a slower one is streamed to each.
+const MAX_BUFFERING_TIME: Duration = Duration::from_secs(3);
 
 /// Adapts responses to their clients.
 #[derive(Debug, Default)]
 pub(crate) struct Presenter {
-    /// Compressed pages with the links of a public address.
-    public_pages: TableCache<Bytes, { 48 << 20 }>,
+    /// Compressed pages with the links of a public address. `None` if each client has to make its own.
+    public_pages: TableCache<Option<Bytes>, { 48 << 20 }>,
+}
+
+/// A body that other clients may get too.
+enum PageSource {
+    Stored(Object),
+    Generated(Bytes),
+    /// The number of a running download.
+    Arriving(u64),
+}
+
+impl PageSource {
+    fn of(body: &ProxyBody) -> Option<Self> {
+        match body {
+            ProxyBody::Stored(body) => Some(Self::Stored(body.object.clone())),
+            ProxyBody::Bytes(bytes) => Some(Self::Generated(bytes.clone())),
+            ProxyBody::Stream(body) => body.download_id.map(Self::Arriving),
+            ProxyBody::Empty | ProxyBody::Unsatisfiable(_) => None,
+        }
+    }
+
+    fn is_too_long(&self) -> bool {
+        match self {
+            Self::Stored(object) => object.len() > MAX_PUBLIC_PAGE_BYTES as u64,
+            Self::Generated(bytes) => bytes.len() > MAX_PUBLIC_PAGE_BYTES,
+            Self::Arriving(_) => false,
+        }
+    }
+
+    /// What tells this page from others, and its version from earlier ones.
+    fn identity(&self) -> (impl Hash, impl Hash) {
+        match self {
+            Self::Stored(object) => {
+                let meta = object.meta();
+                ((Some(&meta.key), None, None), Some((meta.stored_ms, object.len())))
+            }
+            Self::Generated(bytes) => ((None, Some(bytes), None), None),
+            Self::Arriving(id) => ((None, None, Some(id)), None),
+        }
+    }
 }
 
 impl Presenter {
-    /// Adapts `response` to its client. If that changes a short page that is at hand, buffers the result, so that it can be reused.
+    /// Adapts `response` to its client. If that changes a short page, buffers the result, so that it can be reused.
     pub(crate) async fn present(
         &self,
         request: &ProxyRequest,
         response: &mut ProxyResponse,
     ) -> Result<(), ProxyError> {
-        let (len, stored, generated) = match &response.body {
-            ProxyBody::Stored(body) => (Some(body.object.len()), Some(body.object.clone()), None),
-            ProxyBody::Bytes(bytes) => (Some(bytes.len() as u64), None, Some(bytes.clone())),
-            _ => (None, None, None),
-        };
+        let source = PageSource::of(&response.body);
         adapt(request, response);
-        let (Some(len), ProxyBody::Stream(body)) = (len, &mut response.body) else {
+        let (Some(source), ProxyBody::Stream(body)) = (source, &mut response.body) else {
             return Ok(());
         };
+        let is_unchanged = body.download_id.is_some();
         let headers = response.head.headers_mut();
-        let page = if is_gzip(headers) && len <= MAX_PUBLIC_PAGE_BYTES as u64 {
-            let mut result = Ok(None);
-            let make = async {
-                result = read_if_short(body, MAX_PUBLIC_PAGE_BYTES).await;
-                let Ok(Some(page)) = &result else { return None };
-                Some((page.clone(), page.len()))
-            };
-            let meta = stored.as_ref().map(Object::meta);
-            // Only its bytes identify a generated page.
-            let source = (
-                meta.map(|meta| &meta.key),
-                generated,
-                request.route_path(),
-                request.node_url(),
-                request.public_url(),
-            );
-            let version = (meta.map(|meta| meta.stored_ms), len, headers.get(ETAG));
-            let page = Box::pin(self.public_pages.find_or_make(source, version, make)).await;
-            result?.or(page.as_deref().cloned())
+        let page = if is_gzip(headers) && !is_unchanged && !source.is_too_long() {
+            Box::pin(self.compress_once(request, &source, headers.get(ETAG), body)).await?
+        } else if matches!(source, PageSource::Arriving(_)) {
+            None
         } else {
             read_if_short(body, MAX_GENERATED_PAGE_BYTES).await?
         };
         if let Some(page) = page {
             headers.insert(CONTENT_LENGTH, page.len().into());
             response.body = ProxyBody::Bytes(page);
-            if stored.is_some() {
+            if matches!(source, PageSource::Stored(_)) {
                 response.head.extensions_mut().insert(RewrittenFromStore);
             }
         }
         Ok(())
+    }
+
+    /// Returns the page that `body` makes from `source`, and reads `body` only if no other client has made it. After `None`, `body` still
+    /// yields all its bytes.
+    async fn compress_once(
+        &self,
+        request: &ProxyRequest,
+        source: &PageSource,
+        etag: Option<&HeaderValue>,
+        body: &mut Delivery,
+    ) -> Result<Option<Bytes>, ProxyError> {
+        let mut result = Ok(None);
+        let make = async {
+            result = read_if_short(body, MAX_PUBLIC_PAGE_BYTES).await;
+            match &result {
+                Ok(page) => Some((page.clone(), page.as_ref().map_or(0, Bytes::len))),
+                // Otherwise its readers would wait for a failing service one after another.
+                Err(_) => matches!(source, PageSource::Arriving(_)).then_some((None, 0)),
+            }
+        };
+        let (page, version) = source.identity();
+        let page = (page, request.route_path(), request.node_url(), request.public_url());
+        let shared = self.public_pages.find_or_make(page, (version, etag), make).await;
+        Ok(result?.or_else(|| shared.as_deref()?.clone()))
     }
 }
 
@@ -109,11 +160,14 @@ fn adapt(request: &ProxyRequest, response: &mut ProxyResponse) {
     }
 }
 
-/// Reads `body` if it has at most `max_bytes`. Otherwise it still yields all its bytes.
+/// Reads `body` if it has at most `max_bytes`, and ends within [`MAX_BUFFERING_TIME`]. Otherwise it still yields all its bytes.
 async fn read_if_short(body: &mut Delivery, max_bytes: usize) -> Result<Option<Bytes>, ProxyError> {
     let mut page = Vec::new();
-    while page.len() <= max_bytes {
-        let Some(chunk) = body.next().await else {
+    let deadline = Instant::now() + MAX_BUFFERING_TIME;
+    while page.len() <= max_bytes
+        && let Ok(chunk) = timeout_at(deadline, body.next()).await
+    {
+        let Some(chunk) = chunk else {
             return Ok(Some(page.into_boxed_slice().into()));
         };
         page.extend_from_slice(&chunk?);

@@ -1,6 +1,6 @@
 //! [`SharedBody`]: a body that clients read while it is being downloaded into the cache.
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use http::header::ETAG;
@@ -17,6 +17,8 @@ const FAR_AHEAD_BYTES: u64 = 16 << 20;
 /// A response body, or one slice of it, that several clients can read while it is being downloaded into the cache.
 #[derive(Debug)]
 pub(crate) struct SharedBody {
+    /// No other download of this process has the same number.
+    pub(crate) id: u64,
     /// The head of the response, as it is stored.
     pub(crate) head: Arc<Stored>,
     /// The length of this body, if it is known.
@@ -38,7 +40,9 @@ impl SharedBody {
         store: ResponseStore,
         cache_key: String,
     ) -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             head,
             len,
             arrival,

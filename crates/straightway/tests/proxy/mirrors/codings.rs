@@ -2,14 +2,14 @@
 use std::io::Read as _;
 
 use flate2::read::GzDecoder;
-use straightway_testing::random_bytes;
+use straightway_testing::{random_bytes, wait_until};
 
 use super::documents::{gzip, json};
 use super::node::Mirror;
 use crate::delivery::damage;
-use crate::origins::Reply;
 use crate::origins::kinds::Kind;
 use crate::origins::service::Service;
+use crate::origins::{Hold, Reply};
 use crate::process::Answer;
 
 const GZIP: &str = "accept-encoding: gzip";
@@ -154,4 +154,38 @@ fn a_compressed_page_with_only_a_date_goes_on_only_with_the_same_bytes() {
         assert_eq!(answer.map(|answer| answer.body == stored), expected);
         assert!(service.origin.asked(service.kind.index()).len() > 1);
     }
+}
+
+#[test]
+fn the_clients_that_wait_for_a_page_share_one_copy_with_public_links() {
+    let service = Service::start(Kind::Npm, b"tarball");
+    let (reply, hold) = json(package(&service.origin.url(), 10_000)).held_at(200_000);
+    service.origin.answers("/demo", [reply]);
+    service.origin.answers("/other", [json(package(&service.origin.url(), 9_000))]);
+    let mirror = Mirror::start(&service.route(), &["--public-url", "https://other.example"]);
+    let expected = |versions| package("https://other.example/npm", versions);
+    let mut clients = [(); 4].map(|()| mirror.node.client());
+    for client in &mut clients {
+        client.send("GET", "/npm/demo", &[("accept-encoding", "gzip")], None).unwrap();
+    }
+    wait_until("the download has begun", Hold::is_any_reached);
+    assert!(unpacked(&mirror.get("/npm/other", &[GZIP])) == expected(9_000));
+    hold.release();
+    for client in &mut clients {
+        let answer = client.answer("GET").unwrap();
+        // Only a copy in memory has a known length.
+        assert_eq!(answer.header("content-length"), Some(&*answer.body.len().to_string()));
+        assert!(unpacked(&answer) == expected(10_000));
+    }
+}
+
+#[test]
+fn a_slow_page_with_public_links_begins_before_its_end_has_arrived() {
+    let service = Service::start(Kind::Npm, b"tarball");
+    let (reply, hold) = json(package(&service.origin.url(), 10_000)).held_at(200_000);
+    service.origin.answers("/demo", [reply]);
+    let mirror = Mirror::start(&service.route(), &["--public-url", "https://other.example"]);
+    let incoming = mirror.open("/npm/demo", &[GZIP]);
+    hold.release();
+    assert!(unpacked(&incoming.whole().unwrap()) == package("https://other.example/npm", 10_000));
 }
