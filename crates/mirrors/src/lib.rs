@@ -16,7 +16,7 @@ mod client_setup;
 mod digest;
 mod document;
 mod entry;
-mod install_item;
+mod installs;
 mod kind;
 mod kinds;
 mod lfs;
@@ -42,7 +42,7 @@ extern crate self as straightway_mirrors;
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, RepodataFormat, Rewrite, Rewriter};
-pub use install_item::InstallItem;
+pub use installs::{AuditedFiles, Guess, GuessedContent, InstallItem, InstallPlan, InstallRules};
 pub use kinds::conda::repodata::RepodataRewriter;
 pub use kinds::hub::api::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
@@ -51,7 +51,6 @@ pub use kinds::hub::api::{
 pub use kinds::hub::lfs::LfsBatchResponse;
 pub use kinds::hub::paths::is_commit;
 pub use kinds::npm::audit::Audit;
-pub use kinds::npm::install_plan::{ChosenVersion, Guess, InstallPlan};
 
 pub use kinds::hub::xet::{
     HIDE_XET, XET_CHUNK_BYTES, XET_FOLDER, XET_THRESHOLD_BYTES, XetFile, XetRequest, XetRevision,
@@ -62,9 +61,9 @@ pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsObject};
 pub use name::NameError;
 pub use preset::{
-    ArtifactName, Client, DocumentNeed, Family, FurtherDocument, InstallRules, Origin, PackageKind,
-    PathRole, Preset, PresetInfo, ReleaseRules, SelectError, SelectedFile, Selection,
-    UpstreamLocation, UpstreamService, WantedVersion,
+    ArtifactName, Client, DocumentNeed, Family, FurtherDocument, Origin, PackageKind, PathRole,
+    Preset, PresetInfo, ReleaseRules, SelectError, SelectedFile, Selection, UpstreamLocation,
+    UpstreamService, WantedVersion,
 };
 pub use read_only::ReadOnlyPost;
 pub use releases::{

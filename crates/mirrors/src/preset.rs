@@ -11,7 +11,7 @@ use std::fmt;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
-pub use self::family::{Family, InstallRules, PackageKind};
+pub use self::family::{Family, PackageKind};
 pub use self::name::ArtifactName;
 pub use self::release_rules::{PathRole, ReleaseRules};
 pub use self::selection::{

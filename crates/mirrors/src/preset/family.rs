@@ -5,7 +5,7 @@ use super::locks::reader::LockReader;
 use super::release_rules::ReleaseRules;
 use super::selection::{SelectError, Selection, WantedVersion};
 use super::uploads::reader::UploadReader;
-use crate::install_item::InstallItem;
+use crate::installs::InstallRules;
 use crate::kind::RecordKind;
 
 use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search};
@@ -115,15 +115,6 @@ pub trait PackageKind: Preset {
     fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
         None
     }
-}
-
-/// Reads the requests with which a client installs packages.
-pub trait InstallRules: Sync {
-    /// The item at a path below the mirror, if that is a package's document or a file at its usual place.
-    fn item_at(&self, path: &str, accept: &'static str) -> Option<InstallItem>;
-
-    /// Whether clients `POST` an [`Audit`](crate::Audit) to this path.
-    fn is_audit(&self, path: &str) -> bool;
 }
 
 impl Family {

@@ -186,7 +186,7 @@ pub struct MirrorSettings {
     /// The size in bytes above which a model hub's files are offered through Xet, Hugging Face's chunked download protocol. With `None`,
     /// only files that require Xet are offered that way.
     pub xet_from: Option<u64>,
-    /// Whether the mirror fetches what an installing client is about to ask for. Only npm's does.
+    /// Whether the mirror fetches what an installing client is about to ask for. Only those of npm and Python do.
     pub fetch_ahead: bool,
     /// The `allow` and `deny` rules for repository names. With `None`, the mirror serves every repository, and forwards requests for any
     /// other path to the origin.

@@ -1,6 +1,6 @@
 //! npm: one document for each package, which lists its versions and their tarballs.
 pub(crate) mod audit;
-pub(crate) mod install_plan;
+mod installs;
 mod lock;
 pub(crate) mod paths;
 pub(crate) mod preset;

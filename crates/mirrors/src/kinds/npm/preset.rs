@@ -11,13 +11,13 @@ use crate::client_setup::{
     ClientSetting, ClientSetup, ClientToken, LoginFile, plain_http_authority,
 };
 use crate::document::Rewrite;
+use crate::installs::InstallRules;
 use crate::path::{file_name, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
-    Family, InstallRules, Origin, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError,
-    Selection, UpstreamLocation, WantedVersion, forbidden, no_store_response, order_by_key,
-    semantic_rank,
+    Family, Origin, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError, Selection,
+    UpstreamLocation, WantedVersion, forbidden, no_store_response, order_by_key, semantic_rank,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;

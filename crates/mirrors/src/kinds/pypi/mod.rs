@@ -1,10 +1,16 @@
 //! Python: one page for each project, in HTML or JSON, which lists the files of all its releases.
 mod head;
+mod installer;
+mod installs;
 mod link;
 mod lock;
+mod marker;
+mod metadata;
 pub(crate) mod names;
+mod platform;
 pub(crate) mod preset;
 pub(crate) mod record;
+mod requirement;
 mod rules;
 mod select;
 mod table;

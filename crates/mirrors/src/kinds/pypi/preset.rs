@@ -12,6 +12,7 @@ use super::table::{page_reader, search_page};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
+use crate::installs::InstallRules;
 use crate::path::{file_name, parent, percent_decode, with_trailing_slash};
 use crate::preset::locks::package::BuildRules;
 use crate::preset::locks::reader::LockReader;
@@ -61,6 +62,10 @@ impl PackageKind for PyPi {
 
     fn stored_kind(&self) -> Option<RecordKind> {
         Some(RecordKind::PyPi)
+    }
+
+    fn installs(&self) -> Option<&'static dyn InstallRules> {
+        Some(&Self)
     }
 
     fn locks(&self) -> &'static [LockReader] {

@@ -1,4 +1,5 @@
-//! Fetches ahead of an installing client. Its [`InstallPlan`] says what, and [`Installs`](crate::mirror::package::installs::Installs) how much.
+//! Fetches ahead of an installing client. Its [`InstallPlan`](straightway_mirrors::InstallPlan) says what, and
+//! [`Installs`](crate::mirror::package::installs::Installs) how much.
 //!
 //! A guess is an ordinary request with the client's login, marked as background work. So it is verified and stored like any other, the
 //! client's own request joins it, and it yields when a quota runs low.
@@ -11,7 +12,9 @@ use http::{HeaderMap, Method, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Guess, IndexRelations, InstallItem, InstallPlan, Preset};
+use straightway_mirrors::{
+    Family, Guess, GuessedContent, IndexRelations, InstallItem, InstallRules, Preset,
+};
 
 use super::index_versions::route_and_credentials;
 use super::indexes::{PackageIndexes, index_of, page_of};
@@ -20,7 +23,8 @@ use super::rules::VersionRules;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::entries::fields::is_outage;
 use crate::mirror::entries::{
-    MirrorEntries, MirrorReader, MirrorResult, ReadFailure, StepSource, internal_request, read_body,
+    MirrorEntries, MirrorReader, MirrorResult, NodePath, ReadFailure, StepSource, internal_request,
+    read_body,
 };
 use crate::mirror::kept::decode_audit;
 use crate::mirror::lookup::{ResourceLookup, locate};
@@ -36,8 +40,6 @@ use crate::upstream::RequestBody;
 
 /// Maximum length of an audit that is read, before and after decompression. A package takes about 30 bytes.
 const MAX_AUDIT_BYTES: usize = 512 << 10;
-/// A longer tarball is fetched in slices, and only its first one is fetched ahead.
-const MAX_TARBALL_BYTES: usize = 16 << 20;
 /// A document counts with this share of its text, because it arrives compressed.
 const DOCUMENT_COMPRESSION_RATIO: u64 = 8;
 
@@ -54,6 +56,7 @@ pub(crate) struct InstallPrefetcher {
 #[derive(Clone)]
 struct FetchAhead {
     prefetcher: Arc<InstallPrefetcher>,
+    rules: &'static dyn InstallRules,
     install: Arc<Install>,
     client_request: Arc<ProxyRequest>,
 }
@@ -83,15 +86,15 @@ impl InstallPrefetcher {
         located: LocatedResource,
         ties: IndexRelations,
     ) -> MirrorResult {
-        let item = match preset.family().installs() {
-            Some(rules) if located.external_url.is_none() => {
-                rules.item_at(&located.place.path, located.resource.accept)
-            }
-            _ => None,
-        };
+        let observed = preset.family().installs().and_then(|rules| {
+            Some((
+                rules,
+                rules.item_at(path_below_route(client_request)?, located.resource.accept)?,
+            ))
+        });
         let serving = self.indexes.serve_tracked(client_request, preset, located, ties);
-        let Some(item) = item else { return serving.await };
-        let ahead = FetchAhead::new(self, client_request);
+        let Some((rules, item)) = observed else { return serving.await };
+        let ahead = FetchAhead::new(self, rules, client_request);
         ahead.install.plan.lock().note_request(&item);
         let was_fetched_ahead = self.installs.claim(client_request, &item);
         ahead.start_guesses();
@@ -117,16 +120,16 @@ impl InstallPrefetcher {
         request: &Arc<ProxyRequest>,
         body: RequestBody,
     ) -> RequestBody {
-        let path =
-            request.original.path_and_query.path().strip_prefix(&request.route.settings.path);
-        if path != Some(InstallPlan::AUDIT_PATH) || !is_observed(request) {
+        let Some(rules) = request.family().and_then(Family::installs) else { return body };
+        let is_audit =
+            rules.project_audit_path().is_some_and(|path| Some(path) == path_below_route(request));
+        if !is_audit || !is_observed(request) {
             return body;
         }
         let Some(len @ ..=MAX_AUDIT_BYTES) = parse_header(&request.headers, &CONTENT_LENGTH) else {
             return body;
         };
-        let ahead = FetchAhead::new(self, request);
-        let user_agent: String = parse_header(&request.headers, &USER_AGENT).unwrap_or_default();
+        let ahead = FetchAhead::new(self, rules, request);
         let mut audit = Vec::new();
         let on_frame = move |frame: &Frame<Bytes>| {
             let Some(chunk) = frame.data_ref().filter(|_| audit.len() < len) else { return };
@@ -135,7 +138,8 @@ impl InstallPrefetcher {
                 && let Some(text) =
                     decode_audit(&ahead.client_request.headers, &audit, MAX_AUDIT_BYTES)
             {
-                ahead.install.plan.lock().note_audit(&text, &user_agent);
+                let files = rules.audited_files(&text, ahead.user_agent());
+                ahead.install.plan.lock().note_audit(files);
                 ahead.start_guesses();
             }
         };
@@ -144,9 +148,14 @@ impl InstallPrefetcher {
 }
 
 impl FetchAhead {
-    fn new(prefetcher: &Arc<InstallPrefetcher>, client_request: &Arc<ProxyRequest>) -> Self {
+    fn new(
+        prefetcher: &Arc<InstallPrefetcher>,
+        rules: &'static dyn InstallRules,
+        client_request: &Arc<ProxyRequest>,
+    ) -> Self {
         Self {
             prefetcher: prefetcher.clone(),
+            rules,
             install: prefetcher.installs.of_client(client_request),
             client_request: client_request.clone(),
         }
@@ -154,6 +163,11 @@ impl FetchAhead {
 
     fn entries(&self) -> &Arc<MirrorEntries> {
         &self.prefetcher.indexes.entries
+    }
+
+    fn user_agent(&self) -> &str {
+        let value = self.client_request.headers.get(USER_AGENT);
+        value.and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
     /// Starts as many guesses as the limits allow. The rest wait until a guess ends or the client asks again.
@@ -182,7 +196,7 @@ impl FetchAhead {
             if guess.item.accept().is_some() {
                 self.fetch_document(guess, preset, &request, located).await
             } else {
-                self.fetch_tarball(guess, preset, &request, located).await
+                self.fetch_file(guess, preset, &request, located).await
             }
         })
     }
@@ -228,9 +242,8 @@ impl FetchAhead {
                 .tables
                 .index_table(index_of(request, &page), response)
                 .await?;
-            if let Some(chosen) = guess.choose(&table) {
-                self.install.plan.lock().follow(guess, &chosen);
-            }
+            let mirror_path = &request.route.settings.path;
+            self.follow(guess, GuessedContent::Document { table: &table, mirror_path });
             text_bytes = table.document_bytes();
         } else if is_download {
             self.prefetcher.indexes.tables.drop_replaced_table(index_of(request, &page), &response);
@@ -242,14 +255,21 @@ impl FetchAhead {
         Ok(())
     }
 
-    async fn fetch_tarball(
+    async fn fetch_file(
         &self,
         guess: &Guess,
         preset: &'static dyn Preset,
         request: &Arc<ProxyRequest>,
         mut located: LocatedResource,
     ) -> Result<(), ReadFailure> {
-        if self.is_stored(request, &located).await {
+        let is_skipped = if !guess.has_dependencies() {
+            self.is_stored(request, &located).await
+        } else if guess.is_free && !self.install.plan.lock().is_requested(&guess.item) {
+            !self.is_stored(request, &located).await
+        } else {
+            false
+        };
+        if is_skipped {
             self.install.plan.lock().note_free(guess);
             return Ok(());
         }
@@ -268,12 +288,46 @@ impl FetchAhead {
         let ties = preset.ties(&located.place.path).unwrap_or_default();
         let response =
             self.prefetcher.indexes.serve_tracked(request, preset, located, ties).await?;
-        if !self.is_found(guess, &response)? || !is_download(&response) {
+        if !self.is_found(guess, &response)? {
             return Ok(());
         }
+        if guess.has_dependencies() {
+            self.read_metadata(guess, response).await
+        } else if is_download(&response) {
+            self.read_archive(guess, response).await
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn read_metadata(
+        &self,
+        guess: &Guess,
+        response: ProxyResponse,
+    ) -> Result<(), ReadFailure> {
+        let is_download = is_download(&response);
+        let mut text = Vec::new();
+        let mut len = 0;
+        let result = read_body(response, Guess::MAX_FILE_BYTES, |chunk| {
+            len += chunk.len() as u64;
+            text.extend(chunk.iter().take(GuessedContent::MAX_METADATA_BYTES - text.len()));
+        })
+        .await;
+        if is_download {
+            self.count(guess, len);
+        }
+        result.map(|()| self.follow(guess, GuessedContent::Metadata(&text)))
+    }
+
+    async fn read_archive(
+        &self,
+        guess: &Guess,
+        response: ProxyResponse,
+    ) -> Result<(), ReadFailure> {
         match parse_header(response.head.headers(), &CONTENT_LENGTH) {
-            Some(MAX_TARBALL_BYTES..) => {
-                self.count(guess, self.entries().store.slice_len());
+            // A download in slices goes on without its reader.
+            Some(len @ Guess::MAX_FILE_BYTES..) => {
+                self.count(guess, len as u64);
                 Ok(())
             }
             Some(len) => {
@@ -283,30 +337,30 @@ impl FetchAhead {
             None => {
                 let mut len = 0;
                 let result =
-                    read_body(response, MAX_TARBALL_BYTES, |chunk| len += chunk.len() as u64).await;
+                    read_body(response, Guess::MAX_FILE_BYTES, |chunk| len += chunk.len() as u64)
+                        .await;
                 self.count(guess, len);
                 result
             }
         }
     }
 
-    /// Whether a public tarball is stored here or at its owner. Reads no body.
+    fn follow(&self, guess: &Guess, content: GuessedContent<'_>) {
+        let guesses = self.rules.follow(guess, content, self.user_agent());
+        self.install.plan.lock().extend(guesses);
+    }
+
+    /// Whether a public file is stored here or at its owner. Reads no body.
     async fn is_stored(&self, request: &ProxyRequest, located: &LocatedResource) -> bool {
         let entries = self.entries();
-        if entries.members().is_none() {
-            return entries.store.may_contain(&located.target.key);
-        }
         let reader = MirrorReader::at_origin(entries, request, None, &StepSource::Cache);
-        let Some(path) = reader.locate(&located.place.path) else { return false };
-        reader
-            .get_stored_for(reader.request(
-                &path,
-                MirrorStep::Whole,
-                Method::HEAD,
-                HeaderMap::new(),
-            ))
-            .await
-            .is_some()
+        let path_and_query = request.original.path_and_query.clone();
+        let path = NodePath { path_and_query, located: Arc::new(located.clone()) };
+        let probe = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
+        match entries.members() {
+            None => entries.store.may_contain(probe.key()),
+            Some(_) => reader.get_stored_for(probe).await.is_some(),
+        }
     }
 
     /// Whether `response` is the guessed item. Fails if the service should be left alone, or the item cannot be stored.
@@ -332,6 +386,10 @@ impl FetchAhead {
             self.prefetcher.installs.note_unclaimed(&self.client_request, &guess.item, bytes);
         }
     }
+}
+
+fn path_below_route(request: &ProxyRequest) -> Option<&str> {
+    request.original.path_and_query.path().strip_prefix(&request.route.settings.path)
 }
 
 /// Whether the service sends the body for this very request.

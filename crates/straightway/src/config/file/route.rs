@@ -145,7 +145,10 @@ const KEYS: &[(&str, ValueParser)] = &[
         match route.mirror.as_mut().filter(|mirror| mirror.preset.family().installs().is_some()) {
             Some(mirror) => parse_into(&mut mirror.fetch_ahead, value, found, parse_bool),
             None => {
-                found.add_error(&value.span(), "fetch_ahead needs mirror = \"npm\"; leave it out");
+                found.add_error(
+                    &value.span(),
+                    "fetch_ahead needs mirror = \"npm\" or \"pypi\"; leave it out",
+                );
             }
         }
     }),

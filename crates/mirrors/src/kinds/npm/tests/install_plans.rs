@@ -2,11 +2,12 @@
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
+use crate::kinds::npm::preset::Npm;
 use crate::tests::table::read_table;
-use crate::{Guess, InstallItem, InstallPlan, find_preset};
+use crate::{Guess, GuessedContent, InstallItem, InstallPlan, InstallRules as _};
 
 fn item_at(path: &str, accept: &'static str) -> Option<InstallItem> {
-    find_preset("npm")?.family().installs()?.item_at(path, accept)
+    Npm.item_at(path, accept)
 }
 
 fn item(path: &str) -> InstallItem {
@@ -24,7 +25,8 @@ fn paths(plan: &mut InstallPlan) -> Vec<String> {
 fn audit(plan: &mut InstallPlan, count: usize, more: &Value) {
     let mut packages = more.as_object().unwrap().clone();
     packages.extend((0..count).map(|number| (format!("p{number:03}"), json!(["1"]))));
-    plan.note_audit(Value::from(packages).to_string().as_bytes(), "npm/11 node/v22 linux x64 ci/x");
+    let body = Value::from(packages).to_string();
+    plan.note_audit(Npm.audited_files(body.as_bytes(), "npm/11 node/v22 linux x64 ci/x"));
 }
 
 fn download(plan: &mut InstallPlan, count: usize) {
@@ -36,9 +38,11 @@ fn download(plan: &mut InstallPlan, count: usize) {
 fn follow(plan: &mut InstallPlan, guess: &Guess, document: &Value) {
     assert!(guess.has_dependencies());
     let table = read_table("npm", guess.item.path(), document.to_string().as_bytes(), 11);
-    if let Some(chosen) = guess.choose(&table) {
-        plan.follow(guess, &chosen);
-    }
+    plan.extend(Npm.follow(
+        guess,
+        GuessedContent::Document { table: &table, mirror_path: "/" },
+        "",
+    ));
 }
 
 /// A plan with open windows, and its guesses after the client has chosen a version with these dependencies.

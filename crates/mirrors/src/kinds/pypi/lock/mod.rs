@@ -1,8 +1,6 @@
 //! The lock files of pip, uv and Poetry.
-mod marker;
 mod names;
 mod pip_options;
-mod platform;
 mod poetry;
 mod pylock;
 mod requirements;

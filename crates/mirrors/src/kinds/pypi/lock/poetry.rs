@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use pep440_rs::Version;
 use serde::Deserialize;
 
-use super::marker::may_match;
 use super::names::{normalize_name, version_of};
+use crate::kinds::pypi::marker::may_match;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{LockedPackage, ParsedLockFile, check_count, index_url};
 use crate::preset::locks::reader::LockReader;

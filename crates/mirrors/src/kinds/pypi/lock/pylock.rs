@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::marker::matching_machines;
 use super::names::version_of;
+use crate::kinds::pypi::marker::matching_machines;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, file_name, index_url, strip_url_secrets,

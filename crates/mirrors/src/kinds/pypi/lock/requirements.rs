@@ -1,8 +1,9 @@
 //! Reads pip's requirements files, as `pip freeze`, `pip-compile` and `uv export` write them.
 use std::path::{Path, PathBuf};
 
-use super::marker::matching_machines;
 use super::pip_options::{FormatControl, expand_option};
+use crate::kinds::pypi::marker::matching_machines;
+use crate::kinds::pypi::requirement::Requirement;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, index_url};
 use crate::preset::locks::reader::{LockFile, LockReader};
@@ -123,18 +124,10 @@ impl RequirementsParser<'_> {
         text: &str,
         hashes: &[String],
     ) -> Result<(), String> {
-        let (pin, marker) =
-            text.split_once(';').map_or((text, None), |(pin, marker)| (pin.trim(), Some(marker)));
-        let end = pin.find(|character: char| {
-            !character.is_ascii_alphanumeric() && !"-_.".contains(character)
-        });
-        let (name, rest) = pin.split_at(end.unwrap_or(pin.len()));
-        let after_extras =
-            rest.trim_start().strip_prefix('[').and_then(|extras| extras.split_once(']'));
-        let rest = after_extras.map_or(rest, |(_, rest)| rest).trim();
+        let Requirement { text: pin, name, versions, marker, .. } = Requirement::split(text);
         let is_archive = [".whl", ".tar.gz", ".zip"].iter().any(|end| pin.ends_with(end));
         if let Some(source) =
-            rest.strip_prefix('@').filter(|source| source.contains(['/', ':', '\\']))
+            versions.strip_prefix('@').filter(|source| source.contains(['/', ':', '\\']))
         {
             self.skip_direct_reference(&format!("pypi:{name}"), source.trim())?;
         } else if pin.starts_with(['.', '/'])
@@ -144,7 +137,7 @@ impl RequirementsParser<'_> {
         {
             self.skip_direct_reference(location, pin)?;
         } else if !text.is_empty() {
-            let version = exact_version(rest).ok_or_else(|| format!(
+            let version = exact_version(versions).ok_or_else(|| format!(
                 "`{name:.200}` has no exact version; write NAME==VERSION, or make a lock with `uv pip compile`, `pip-compile` or `pip freeze`. In a list of names, each line begins with / or a kind such as pypi:"
             ))?;
             let mut package = LockedPackage::new(
@@ -235,8 +228,7 @@ fn parse_options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn exact_version(specifiers: &str) -> Option<&str> {
-    let clauses = specifiers.trim_start_matches('(').trim_end_matches(')').split(',');
-    let mut exact_versions = clauses.filter_map(|clause| {
+    let mut exact_versions = specifiers.split(',').filter_map(|clause| {
         Some(clause.trim().strip_prefix("==")?.trim_start_matches('=').trim())
     });
     exact_versions.find(|version| !version.is_empty() && !version.contains('*'))

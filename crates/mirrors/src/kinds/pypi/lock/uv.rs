@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Deserialize;
 
-use super::marker::may_match;
+use crate::kinds::pypi::marker::may_match;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets,

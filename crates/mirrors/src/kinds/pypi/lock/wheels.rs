@@ -1,7 +1,7 @@
 //! [`Wheels`]: the choice of pip and uv among the wheels and source archives of a pinned version.
 use pep440_rs::Version;
 
-use super::platform::{glibc_platform, supports_wheel, with_each_libc};
+use crate::kinds::pypi::platform::{glibc_platform, supports_wheel, with_each_libc};
 use crate::preset::locks::gaps::WheelGap;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{BuildRules, LockedPackage};

@@ -1,4 +1,5 @@
 //! Python's paths, pages, records and uploads.
+mod installs;
 mod page_writer;
 mod preset;
 mod record;

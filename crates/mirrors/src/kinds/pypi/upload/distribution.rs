@@ -2,6 +2,7 @@
 use pep440_rs::Version;
 
 use crate::digest::Algorithm;
+use crate::kinds::pypi::metadata::fields;
 use crate::kinds::pypi::names::{normalize_name, parse_archive_name};
 use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, digests_of};
 use crate::preset::uploads::error::ArchiveFault;
@@ -35,8 +36,8 @@ pub(super) fn describe(
         [(_, bytes)] => String::from_utf8_lossy(bytes),
         _ => return Err(invalid("there is more than one")),
     };
-    let name = field(&text, "Name").ok_or_else(|| invalid("it has no Name"))?;
-    let version = field(&text, "Version").ok_or_else(|| invalid("it has no Version"))?;
+    let name = fields(&text, "Name").next().ok_or_else(|| invalid("it has no Name"))?;
+    let version = fields(&text, "Version").next().ok_or_else(|| invalid("it has no Version"))?;
     let (project, named_version) = parse_file_name(file_name).ok_or(ArchiveFault::FileName)?;
     // The mirror finds a file's version in its name, so the record has that spelling.
     let mut release = ArtifactRecord::new(RecordKind::PyPi, project, named_version.to_owned());
@@ -48,7 +49,8 @@ pub(super) fn describe(
             &release.name(),
         ));
     }
-    let requires_python = field(&text, "Requires-Python").filter(|value| value != "UNKNOWN");
+    let requires_python =
+        fields(&text, "Requires-Python").next().filter(|value| value != "UNKNOWN");
     if requires_python.as_ref().is_some_and(|value| {
         value.len() > MAX_REQUIRES_PYTHON_BYTES || value.contains(char::is_control)
     }) {
@@ -79,16 +81,4 @@ fn parse_file_name(file_name: &str) -> Option<(String, &str)> {
         && file_name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-+!".contains(&byte));
     parse_archive_name(file_name)
         .filter(|(_, version)| has_known_form && is_plain && version.parse::<Version>().is_ok())
-}
-
-/// Returns the first header called `name`, with its folded lines joined. The description follows an empty line, and has no headers.
-fn field(metadata: &str, name: &str) -> Option<String> {
-    let mut lines =
-        metadata.trim_start_matches('\u{feff}').lines().take_while(|line| !line.is_empty());
-    let first_line = lines.find_map(|line| {
-        line.split_once(':').filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|pair| pair.1)
-    })?;
-    let mut value = first_line.to_owned();
-    value.extend(lines.take_while(|line| line.starts_with([' ', '\t'])));
-    Some(value.replace('\t', " ").trim().to_owned()).filter(|value| !value.is_empty())
 }

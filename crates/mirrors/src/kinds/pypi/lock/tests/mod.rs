@@ -2,9 +2,9 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::marker::may_match;
-use super::platform::supports_wheel;
 use crate::digest::Digest;
+use crate::kinds::pypi::marker::may_match;
+use crate::kinds::pypi::platform::supports_wheel;
 use crate::lock::WheelGap;
 use crate::lock::tests::formats::{POETRY_2, assert_refused};
 use crate::lock::tests::{UV, machine, read};

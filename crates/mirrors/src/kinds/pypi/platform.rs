@@ -1,6 +1,18 @@
 //! Python's names for a target machine, in environment markers and in the tags of wheels.
 use crate::preset::locks::machine::{PythonVersion, TargetMachine};
 
+/// Each CPU architecture with its names in wheel tags. The first is also the machine name that Linux reports.
+const ARCHITECTURES: [(&str, &[&str]); 8] = [
+    ("amd64", &["x86_64", "amd64", "universal2", "universal", "intel"]),
+    ("arm64", &["aarch64", "arm64", "universal2"]),
+    ("386", &["i686", "i386", "win32"]),
+    ("arm", &["armv7l", "armv6l"]),
+    ("ppc64le", &["ppc64le"]),
+    ("s390x", &["s390x"]),
+    ("riscv64", &["riscv64"]),
+    ("loong64", &["loongarch64"]),
+];
+
 /// Expands a Linux machine with an unspecified C library into a glibc and a musl variant. Any other machine is returned unchanged.
 pub(super) fn with_each_libc(machine: &TargetMachine) -> Vec<TargetMachine> {
     if machine.os != "linux" || machine.libc.is_some() {
@@ -86,17 +98,13 @@ fn supports_tags(python: PythonVersion, interpreter: &str, abi: &str) -> bool {
     }
 }
 
-/// The names of the machine's CPU architecture in wheel tags. The first is also the machine name that Linux reports.
+/// The OCI name of an architecture that a system reports as `cpu`.
+pub(super) fn architecture_called(cpu: &str) -> Option<&'static str> {
+    let is_called = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(cpu));
+    ARCHITECTURES.iter().find(|(_, names)| is_called(names)).map(|(architecture, _)| *architecture)
+}
+
 fn architecture_names(machine: &TargetMachine) -> Option<&'static [&'static str]> {
-    Some(match &*machine.architecture {
-        "amd64" => &["x86_64", "amd64", "universal2", "universal", "intel"],
-        "arm64" => &["aarch64", "arm64", "universal2"],
-        "386" => &["i686", "i386", "win32"],
-        "arm" => &["armv7l", "armv6l"],
-        "ppc64le" => &["ppc64le"],
-        "s390x" => &["s390x"],
-        "riscv64" => &["riscv64"],
-        "loong64" => &["loongarch64"],
-        _ => return None,
-    })
+    let mut architectures = ARCHITECTURES.iter();
+    architectures.find(|(name, _)| *name == machine.architecture).map(|(_, names)| *names)
 }

@@ -4,6 +4,7 @@
 //! needs.
 use pep440_rs::{Version, VersionSpecifier};
 
+use super::names::normalize_name;
 use super::platform::marker_variable;
 use crate::preset::locks::machine::TargetMachine;
 
@@ -27,9 +28,7 @@ pub(super) fn matching_machines(
 
 pub(super) fn may_match(marker: Option<&str>, machine: &TargetMachine) -> Result<bool, String> {
     let Some(marker) = marker else { return Ok(true) };
-    let mut reader = MarkerReader { rest: marker, machine };
-    let result = reader.eval_expression(0).filter(|_| reader.rest.trim().is_empty());
-    result.ok_or_else(|| {
+    evaluate(marker, machine, None).ok_or_else(|| {
         format!(
             "the marker `{:.200}` is malformed; write it like sys_platform == 'linux'",
             marker.trim()
@@ -37,9 +36,22 @@ pub(super) fn may_match(marker: Option<&str>, machine: &TargetMachine) -> Result
     })
 }
 
+/// Whether `marker` may be true. `extras` are the normalized names of the extras that are installed, if they are known. Returns `None` if the
+/// marker is malformed.
+pub(super) fn evaluate(
+    marker: &str,
+    machine: &TargetMachine,
+    extras: Option<&[String]>,
+) -> Option<bool> {
+    let mut reader = MarkerReader { rest: marker, machine, extras };
+    let result = reader.eval_expression(0)?;
+    reader.rest.trim().is_empty().then_some(result)
+}
+
 struct MarkerReader<'a> {
     rest: &'a str,
     machine: &'a TargetMachine,
+    extras: Option<&'a [String]>,
 }
 
 #[derive(Clone, Copy)]
@@ -92,6 +104,12 @@ impl<'a> MarkerReader<'a> {
             return Some(
                 (0..=max_patch).any(|patch| range.contains(&Version::new([3, minor, patch]))),
             );
+        }
+        if let (Operand::Variable("extra"), "==", Operand::Text(name))
+        | (Operand::Text(name), "==", Operand::Variable("extra")) = (left, operator, right)
+        {
+            let extras = self.extras?;
+            return Some(normalize_name(name).is_some_and(|name| extras.contains(&name)));
         }
         let value = |operand| match operand {
             Operand::Text(text) => Some(text),
