@@ -28,6 +28,7 @@ use crate::extent::{content_range_of, is_partial};
 use crate::origin::response::{OriginResponse, RequestHadBody};
 use crate::origin::service::FirstHop;
 use crate::request::ProxyRequest;
+use crate::route::traffic::RunningResponse;
 use crate::upstream::{BodyReader, OriginBody, OriginError};
 
 /// Timeout for the request that is meant to replace a slow response. The slow response is not read in the meantime.
@@ -69,6 +70,7 @@ pub(crate) struct OriginStream {
     spare_hasher: Option<Box<Hasher>>,
     /// Signals that the current response is too slow and should be replaced by a new request.
     retry_signal: Option<StragglerSignal>,
+    traffic: RunningResponse,
 }
 
 impl OriginStream {
@@ -78,6 +80,7 @@ impl OriginStream {
         progress: BodyProgress,
     ) -> Self {
         Self {
+            traffic: RunningResponse::new(&request.route.traffic),
             bodies,
             request,
             fallback: None,
@@ -272,6 +275,9 @@ impl OriginStream {
     /// Advances the position past `bytes`. Fails if they complete a slice that does not match the sending member's checksum.
     fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
+        if self.owner.is_none() {
+            self.traffic.count_received(bytes.len());
+        }
         if self.checksums.as_mut().is_some_and(|checksums| !checksums.verify_next(bytes)) {
             self.bodies.record_corrupt_delivery(&self.request);
             return Err(log_checksum_mismatch(&self.request));

@@ -35,6 +35,7 @@ pub mod spelling;
 mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod traffic;
 mod transport;
 mod typed;
 
@@ -142,6 +143,7 @@ pub struct Route {
     probe_state: parking_lot::Mutex<CentreProbeState>,
     /// Caches the access key for the route's S3 buckets, if the key comes from the environment.
     pub(crate) bucket_key: AccessKeyCache,
+    pub(crate) traffic: Arc<traffic::RouteTraffic>,
 }
 
 /// An origin's host and base path. They replace the client's `Host` and the route's path prefix in requests to that origin.
@@ -314,6 +316,7 @@ impl Route {
             origin_bases,
             key_prefix,
             inherited_keys: None,
+            traffic: Arc::default(),
             neighbours: Neighbours::default(),
             warned_servers: parking_lot::Mutex::default(),
             probe_state: parking_lot::Mutex::default(),

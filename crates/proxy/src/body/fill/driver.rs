@@ -10,6 +10,7 @@ use super::digest;
 use super::request::SliceDownloader;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
+use crate::shared::transfer::connection_limit::FillProgress;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceFailure;
 
@@ -23,6 +24,8 @@ struct Driver {
     fill: Arc<SliceFill>,
     /// The number of active requests that this driver last reported to the node-wide `FillTable`.
     reported_requests: usize,
+    /// The bytes that this driver last reported to its route as still needed.
+    reported_remaining_bytes: u64,
     has_fetched: bool,
 }
 
@@ -37,6 +40,7 @@ pub(super) async fn drive(
         initial_request,
         fill: fill.clone(),
         reported_requests: 0,
+        reported_remaining_bytes: 0,
         has_fetched: false,
     };
     loop {
@@ -113,7 +117,7 @@ impl Driver {
     }
 
     /// Adapts the number of connections to the download speed, and retries unusually slow requests.
-    fn adapt_to_speed(&self, state: &mut FillState, now: Instant) {
+    fn adapt_to_speed(&mut self, state: &mut FillState, now: Instant) {
         let FillState { schedule, fetched_slices: fetched, received_bytes: received, .. } = state;
         let mut received = *received;
         let mut response_count = 0;
@@ -130,7 +134,25 @@ impl Driver {
                 retry_signal.notify_one();
             }
         }
-        schedule.observe(now, received, response_count, self.fill.body.slice_len());
+        let body = &self.fill.body;
+        let unread_bytes = schedule.unread_slices().saturating_mul(body.slice_len());
+        let remaining_bytes = unread_bytes.min(body.len.saturating_sub(received));
+        self.report_remaining(remaining_bytes);
+        let route = self.initial_request.route.traffic.totals();
+        schedule.observe(
+            now,
+            FillProgress {
+                received_bytes: received,
+                remaining_bytes,
+                active_responses: response_count,
+                route,
+            },
+        );
+    }
+
+    fn report_remaining(&mut self, bytes: u64) {
+        let old_bytes = std::mem::replace(&mut self.reported_remaining_bytes, bytes);
+        self.initial_request.route.traffic.update_remaining(old_bytes, bytes);
     }
 
     /// Frees the buffers and cache pins of the slices that no reader needs soon. Returns the indices of those slices.
@@ -177,6 +199,7 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.bodies.fills.update_request_count(self.reported_requests, 0);
+        self.report_remaining(0);
         // Unregister the fill here too, because the task is dropped before it finishes if its thread stops.
         self.bodies.fills.remove(&self.fill);
     }

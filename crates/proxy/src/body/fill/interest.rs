@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use straightway_mirrors::FreshnessClass;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -64,8 +65,7 @@ pub(crate) fn begin(
         || transient,
         |state| match &response {
             Some(_) if is_whole && !state.schedule.has_stream() => {
-                // A shared body has one version, and a mirror renews its links, so ranges that have begun to work can complete it.
-                state.schedule.begin_stream(!request.is_for_shared_body());
+                state.schedule.begin_stream(!has_one_version(request));
                 true
             }
             Some(_) => {
@@ -173,6 +173,12 @@ impl Drop for FillRegistration {
             }
         });
     }
+}
+
+/// Whether a mirror knows that the body never changes. It also renews its links, so ranges that have begun to work can complete the body.
+fn has_one_version(request: &ProxyRequest) -> bool {
+    let class = request.mirror_request.as_ref().map(|step| step.class());
+    request.is_for_shared_body() || class == Some(FreshnessClass::Immutable)
 }
 
 /// Whether the cache has room for the missing slices of `body`. They may be most of the body, because a response's headers can stay cached

@@ -1,5 +1,5 @@
 //! The state of responses that clients read while they are being downloaded into the cache.
-mod connection_limit;
+pub(crate) mod connection_limit;
 pub(crate) mod delegates;
 pub(crate) mod fill_table;
 pub(crate) mod purge_mark;

@@ -120,7 +120,10 @@ pub(crate) struct SliceSchedule {
     failure_counts: BTreeMap<u64, u32>,
     /// Whether waiting tasks must be woken, because slice states or reader positions have changed. Reset by [`Self::take_changed`].
     has_changed: bool,
-    slice_times: Vec<Duration>,
+    /// The download times of recent slices, each with the number of `link_sharers` at its end.
+    slice_times: Vec<(Duration, usize)>,
+    /// The number of responses that the route is receiving.
+    link_sharers: usize,
 }
 
 impl SliceSchedule {
@@ -141,6 +144,7 @@ impl SliceSchedule {
             failure_counts: BTreeMap::new(),
             has_changed: false,
             slice_times: Vec::new(),
+            link_sharers: 1,
         }
     }
 
@@ -294,7 +298,7 @@ impl SliceSchedule {
             self.interests.values().map(|interest| interest.slices.start).max().unwrap_or(0);
         let slices_behind =
             u32::try_from(furthest_slice.saturating_sub(stream.next_slice)).unwrap_or(u32::MAX);
-        let time_per_slice = self.slice_times.last().copied().unwrap_or_default();
+        let time_per_slice = self.slice_times.last().map_or(Duration::ZERO, |(time, _)| *time);
         time_per_slice
             .saturating_mul(slices_behind)
             .clamp(MAX_RETRY_AFTER_IDLE, MAX_RETRY_AFTER_ACTIVE)
@@ -432,24 +436,16 @@ impl SliceSchedule {
             .is_some_and(|streamed_slice| self.state(streamed_slice) == SliceState::Arriving)
     }
 
-    /// Adapts the concurrency limit to the measured throughput. `received_bytes` is the total number of bytes downloaded, and
-    /// `active_responses` is the number of origin responses in progress. `slice_len` is in bytes.
-    pub(crate) fn observe(
-        &mut self,
-        now: Instant,
-        received_bytes: u64,
-        active_responses: usize,
-        slice_len: u64,
-    ) {
-        let remaining = self
-            .interests
-            .values()
-            .map(|interest| interest.slices.end.saturating_sub(interest.slices.start));
-        let remaining = remaining.max().unwrap_or(0).saturating_mul(slice_len);
-        self.limit.observe(
-            now,
-            FillProgress { received_bytes, remaining_bytes: remaining, active_responses },
-        );
+    /// Returns the number of slices from the position of the reader that has most left to its end.
+    pub(crate) fn unread_slices(&self) -> u64 {
+        let slices = self.interests.values().map(|interest| &interest.slices);
+        slices.map(|slices| slices.end.saturating_sub(slices.start)).max().unwrap_or(0)
+    }
+
+    /// Adapts the concurrency limit to the measured throughput.
+    pub(crate) fn observe(&mut self, now: Instant, progress: FillProgress) {
+        self.link_sharers = progress.route.responses.max(1);
+        self.limit.observe(now, progress);
     }
 
     /// The number of concurrent requests that the origin tolerates. `None` if it has not throttled any.
@@ -462,12 +458,16 @@ impl SliceSchedule {
         if self.slice_times.len() == SLICE_TIME_SAMPLES {
             self.slice_times.remove(0);
         }
-        self.slice_times.push(time);
+        self.slice_times.push((time, self.link_sharers));
     }
 
     /// Whether a slice is slow enough to retry on a new connection. `received_fraction` is the fraction (0 to 1) received after `elapsed`.
     pub(crate) fn is_straggler(&self, elapsed: Duration, received_fraction: f64) -> bool {
-        let mut times = self.slice_times.clone();
+        // On a full link, a slice takes longer in step with the responses that have joined since.
+        let expected_time = |(time, sharers): &(Duration, usize)| {
+            time.mul_f64((self.link_sharers as f64 / *sharers as f64).max(1.0))
+        };
+        let mut times: Vec<_> = self.slice_times.iter().map(expected_time).collect();
         times.sort_unstable();
         let Some(median) = times.get(times.len() / 2) else { return false };
         let has_capacity = !self.was_throttled && self.limit.ceiling() > 1;

@@ -1,5 +1,6 @@
 //! The decisions of a schedule.
 use super::*;
+use crate::route::traffic::TrafficTotals;
 
 fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
     let mut schedule = SliceSchedule::new(4, 8);
@@ -184,4 +185,18 @@ fn only_a_slice_far_behind_the_usual_speed_is_a_straggler() {
     assert!(!schedule.is_straggler(seconds(2), 0.0));
     assert!(!schedule.is_straggler(seconds(3), 0.8));
     assert!(schedule.is_straggler(seconds(3), 0.3));
+}
+
+#[test]
+fn a_slice_that_merely_shares_the_link_is_no_straggler() {
+    let mut schedule = SliceSchedule::new(4, 8);
+    let seconds = Duration::from_secs;
+    schedule.record_slice_time(seconds(1));
+    let route = TrafficTotals { responses: 8, ..TrafficTotals::default() };
+    schedule.observe(
+        Instant::now(),
+        FillProgress { received_bytes: 0, remaining_bytes: 0, active_responses: 4, route },
+    );
+    assert!(!schedule.is_straggler(seconds(6), 0.75));
+    assert!(schedule.is_straggler(seconds(12), 0.3));
 }
