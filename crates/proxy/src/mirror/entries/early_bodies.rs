@@ -1,7 +1,7 @@
-//! [`EarlyBodies`]: lets one `GET` both resolve a cold layer, or a cold package of a login, and bring its bytes.
+//! [`EarlyBodies`]: lets one `GET` both resolve a cold layer, a hub's file or a login's package, and bring its bytes.
 //!
 //! The response's head becomes the name entry, and the open response waits here for the request of the body. It is closed when its last
-//! client has gone.
+//! client has gone, or has not followed its `HEAD` with a `GET`.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,6 +19,8 @@ use crate::upstream::FollowedResponse;
 const MAX_BODIES: usize = 1024;
 /// How long a login waits for the `GET` of another one, before it sends its own.
 const MAX_WAIT: Duration = Duration::from_secs(4);
+/// How long a response stays open after the `HEAD` that has announced it.
+const TIME_FOR_GET: Duration = Duration::from_secs(1);
 /// The range with which some clients ask for a whole layer.
 pub(crate) const WHOLE_RANGE: &str = "bytes=0-";
 
@@ -41,6 +43,16 @@ impl EarlyBodies {
     /// Announces that a client will request all of a body, until the result is dropped.
     pub(crate) fn announce(&self, key: &str) -> Arc<Mutex<EarlyBody>> {
         self.0.share(key, Mutex::default)
+    }
+
+    /// Leaves an announced body open for the `GET` that a client will send after its `HEAD`.
+    pub(crate) fn hold_for_get(body: Arc<Mutex<EarlyBody>>) {
+        if body.try_lock().is_ok_and(|body| matches!(*body, EarlyBody::Open { .. })) {
+            tokio::spawn(async move {
+                tokio::time::sleep(TIME_FOR_GET).await;
+                drop(body);
+            });
+        }
     }
 
     /// Reserves the right to fetch an announced body. Returns `None` if another request fetches it.
@@ -80,11 +92,12 @@ impl EarlyBodies {
     }
 }
 
-/// Identifies a body before its name entry exists: a layer by its cache key, and a package by its URL. An anonymous client needs no name
-/// entry for a package.
+/// Identifies a body before its name entry exists: a layer by its cache key, and other files by their URL. An anonymous client needs no
+/// name entry for a package.
 pub(crate) fn early_key(request: &MirrorRequest) -> Option<String> {
     match request.form() {
         StorageForm::File => request.credentials.as_ref().map(|_| request.key().to_owned()),
+        StorageForm::Blob if request.resource().digest.is_none() => Some(request.key().to_owned()),
         _ => request.blob_key(request.step.digest().or(request.resource().digest.as_ref())),
     }
 }

@@ -19,7 +19,7 @@ mod step_source;
 mod table_cache;
 
 pub(crate) use self::cache::{MirrorEntries, stopped_error};
-pub(crate) use self::early_bodies::{EarlyBody, WHOLE_RANGE, early_key};
+pub(crate) use self::early_bodies::{EarlyBodies, EarlyBody, WHOLE_RANGE, early_key};
 pub(crate) use self::former_scope::readable_former_key;
 pub(crate) use self::links::link_map;
 pub(crate) use self::media_type::{ACCEPT_TABLE, HTML, is_html};

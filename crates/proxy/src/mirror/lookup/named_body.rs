@@ -2,10 +2,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE};
-use http::{HeaderMap, Method, Response, StatusCode};
+use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::Forward;
-use straightway_mirrors::{Family, StorageForm};
+use straightway_mirrors::{Family, HubRequest, StorageForm};
 
 use super::resource::ResourceLookup;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -141,11 +141,20 @@ impl ResourceLookup<'_> {
     /// Returns the body's [`early_key`], if this node may have to fetch all of it. A member cannot know that.
     pub(crate) fn missing_body(&self) -> Option<String> {
         let client = self.client_request;
-        let wants_all = client.method == Method::GET
-            && client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
+        let is_download = if client.preset()?.family() == Family::Hub {
+            let user_agent = client.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
+            client.method == Method::HEAD
+                && user_agent.is_some_and(HubRequest::downloads_after_head)
+        } else {
+            // The `GET` of a manifest counts as a pull, so its tag is resolved with a `HEAD`.
+            let resource = self.mirror_request.resource();
+            client.method == Method::GET
+                && (resource.form == StorageForm::File || resource.digest.is_some())
+        };
+        let wants_all = client.headers.get(RANGE).is_none_or(|range| range == WHOLE_RANGE)
             && !CONDITIONAL_HEADERS.iter().any(|name| client.headers.contains_key(name));
-        if !wants_all
-            || client.preset()?.family() == Family::Hub
+        if !is_download
+            || !wants_all
             || self.entries.members().is_some()
             || !matches!(self.source, StepSource::Cache)
         {

@@ -14,7 +14,7 @@ use crate::logged::LoggedResult as _;
 use crate::mirror::entries::fields::{is_outage, stale_seconds};
 use crate::mirror::entries::keys::{self, select_headers};
 use crate::mirror::entries::{
-    MirrorEntries, MirrorReader, MirrorResult, NodePath, StepSource, previous_version,
+    EarlyBodies, MirrorEntries, MirrorReader, MirrorResult, NodePath, StepSource, previous_version,
 };
 use crate::mirror::responses::{ResponseDependencies, as_client};
 use crate::reason::Reason;
@@ -138,12 +138,17 @@ impl<'a> ResourceLookup<'a> {
 
     /// Finds the name entry, which says what the URL means and that the client may read it, and then the body.
     pub(crate) async fn resolve_and_send(&self) -> MirrorResult {
-        let _early_body = self.missing_body().map(|key| self.entries.early_bodies.announce(&key));
+        let early_body = self.missing_body().map(|key| self.entries.early_bodies.announce(&key));
         let (step, first_response) = self.resolve().await?;
         let mut response = match step {
             MirrorStep::Name => self.send_body(first_response).await?,
             _ => first_response,
         };
+        if let Some(body) = early_body
+            && self.client_request.method == Method::HEAD
+        {
+            EarlyBodies::hold_for_get(body);
+        }
         // Do not reuse a mutable file that was found through its public name entry. A newer anonymous copy would supersede that entry
         // without changing it.
         let resource = self.mirror_request.resource();

@@ -37,6 +37,10 @@ impl RequestDestination {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SkippedRedirect;
 
+/// Response extension that marks the answer to a `GET` with which the redirect of a `HEAD` was followed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OpenedLink;
+
 /// Fetches one response from a mirror's service on behalf of the cache. Handles logins, redirects and servers that reject `HEAD`.
 pub(crate) struct ServiceCall<'a> {
     calls: &'a ServiceClient,
@@ -48,6 +52,8 @@ pub(crate) struct ServiceCall<'a> {
     pub(crate) revalidates_name: bool,
     /// Whether a redirect that states a file's digest counts as a 200, because only the offer matters.
     pub(crate) stops_at_link: bool,
+    /// Whether the redirect of a `HEAD` to a missing file is followed with a `GET` of all of it. See [`OpenedLink`].
+    pub(crate) opens_link: bool,
 }
 
 impl<'a> ServiceCall<'a> {
@@ -76,6 +82,7 @@ impl<'a> ServiceCall<'a> {
             login,
             revalidates_name: false,
             stops_at_link: false,
+            opens_link: false,
         }
     }
 
@@ -321,11 +328,29 @@ impl<'a> ServiceCall<'a> {
             .await;
         }
 
+        let opens_link = self.opens_link && is_name && self.leads_to_missing_file(&response);
+        let method = if opens_link { &Method::GET } else { method };
         let login = RedirectCredentials::Login(&self.login);
         let mut followed =
             self.client.follow(route, method, request_headers, response, login, link_range).await?;
         account.read_redirected(&mut followed);
+        if opens_link {
+            followed.response.extensions_mut().insert(OpenedLink);
+        }
         Ok(followed)
+    }
+
+    /// Whether `response` is a redirect that names a file's digest, and no other URL has brought that file.
+    fn leads_to_missing_file(&self, response: &Response<OriginBody>) -> bool {
+        let entries = &self.calls.entries;
+        let digest =
+            self.request.preset().and_then(|preset| preset.promised_digest(response.headers()));
+        let blob_key = self.mirror_request.blob_key(digest.as_ref());
+        response.status().is_redirection()
+            && digest.is_some()
+            && blob_key.is_none_or(|key| {
+                !entries.store.may_contain(&key) && !entries.in_flight.contains(&key)
+            })
     }
 
     /// Rewrites a destination that is an absolute URL, so that the request goes to the route's origin. If the URL already belongs to the

@@ -15,7 +15,7 @@ mod request_body;
 mod revocations;
 
 pub(crate) use self::attempts::{Attempts, MAX_RESULTS};
-pub(crate) use self::call::{RequestDestination, ServiceCall, SkippedRedirect};
+pub(crate) use self::call::{OpenedLink, RequestDestination, ServiceCall, SkippedRedirect};
 pub(crate) use self::client::ServiceClient;
 pub(crate) use self::fetch_error::IndexReadError;
 pub use self::lfs::ReadOnlyClient;

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use straightway_testing::random_bytes;
 
 use super::node::{Mirror, login};
-use crate::origins::Reply;
 use crate::origins::public_hub::PublicHub;
 use crate::origins::service::{ANN, BOB};
+use crate::origins::{Asked, Reply};
 
 const FILES: usize = 10;
 pub(super) const LONG_TTL: &str = "ttl = '1h'\n";
+pub(super) const HF: &str = "user-agent: unknown/None; hf_hub/1.0";
 const SLICES: [&str; 4] = ["--size", "64MiB", "--max-object", "256KiB"];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -124,6 +125,40 @@ fn a_cold_file_costs_one_request_and_a_stored_one_none() {
         }
     }
     assert!(wrong_rows.is_empty(), "{wrong_rows:#?}");
+}
+
+#[test]
+fn a_cold_file_takes_the_two_round_trips_that_hf_would_take() {
+    for (extension, by_commit) in [("bin", true), ("bin", false), ("json", true), ("json", false)] {
+        let hub = PublicHub::start();
+        let mirror = mirror_of(&hub, "huggingface");
+        let files = model("m", extension);
+        let commit = hub.push("m", files.clone());
+        hub.push("copy", files.clone());
+        let fetch = |name: &str| {
+            let revision = if by_commit { &commit } else { "main" };
+            let mut client = mirror.node.client();
+            for (file, body) in &files {
+                let path = format!("/huggingface/org/{name}/resolve/{revision}/{file}");
+                let fields = Vec::from_iter(HF.split_once(": "));
+                let head = client.request("HEAD", &path, &fields, None).unwrap();
+                assert_eq!(head.header("content-length"), Some(&*body.len().to_string()));
+                assert_eq!(client.request("GET", &path, &fields, None).unwrap().body, *body);
+            }
+            mirror.wait_until_idle();
+        };
+        let requests = |method: &str| {
+            let is_for_file =
+                |asked: &Asked| asked.method == method && asked.target.contains("/resolve");
+            hub.origin.count(is_for_file) + hub.storage.count(|asked| asked.method == method)
+        };
+        fetch("m");
+        assert_eq!([requests("HEAD"), requests("GET")], [FILES; 2], "{extension} {by_commit}");
+        let whole_downloads = || hub.storage.count(|asked| asked.field("range").is_none());
+        let before = whole_downloads();
+        fetch("copy");
+        assert_eq!(whole_downloads(), before, "a blob is downloaded again");
+    }
 }
 
 #[test]

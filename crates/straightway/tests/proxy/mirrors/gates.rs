@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use straightway_testing::{Random, rounds};
 
-use super::costs::{mirror_of, office_of};
+use super::costs::{HF, mirror_of, office_of};
 use super::node::Mirror;
 use crate::origins::Incoming;
 use crate::origins::public_hub::{AuthCheck, PublicHub, commit_id};
@@ -182,15 +182,14 @@ impl Run<'_> {
                             let field = (!read.token.is_empty())
                                 .then(|| format!("authorization: Bearer {}", read.token));
                             let path = format!("/huggingface/org/{name}/resolve/{revision}/{file}");
-                            Incoming::open(
-                                address,
-                                read.method,
-                                &path,
-                                &Vec::from_iter(field.as_deref()),
-                            )
-                            .unwrap()
-                            .whole()
-                            .unwrap()
+                            // The `HEAD` of `hf` leaves a response open, which a later `GET` may take.
+                            let agent = (read.token != "bob").then_some(HF);
+                            let fields: Vec<_> =
+                                field.as_deref().into_iter().chain(agent).collect();
+                            Incoming::open(address, read.method, &path, &fields)
+                                .unwrap()
+                                .whole()
+                                .unwrap()
                         })
                     })
                     .collect();

@@ -219,7 +219,7 @@ impl State {
                 .with(format!("x-linked-size: {}", body.len()))
                 .with(self.sign(body, asked.field("range"))),
             Some(body) if asked.target.starts_with("/api/") => {
-                bytes_of(asked, &body, &git_hash(&body))
+                bytes_of(asked, &body, &git_hash(&body)).with("content-type: text/plain")
             }
             Some(body) => Reply::status(307)
                 .with(format!("x-linked-etag: \"{}\"", git_hash(&body)))

@@ -152,6 +152,11 @@ impl HubRequest {
         }
     }
 
+    /// Whether the client with this `User-Agent` begins each download with a `HEAD`, as all that use `huggingface_hub` do.
+    pub fn downloads_after_head(user_agent: &[u8]) -> bool {
+        memchr::memmem::find(user_agent, b"hf_hub/").is_some()
+    }
+
     /// Whether the response is a 404 for a missing file or folder in an accessible repository. Other 404s may hide a private repository.
     pub fn is_absent(status: StatusCode, headers: &HeaderMap) -> bool {
         status == StatusCode::NOT_FOUND

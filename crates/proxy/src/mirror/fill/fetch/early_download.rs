@@ -6,7 +6,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::EntryFetch;
 use crate::mirror::entries::{EarlyBody, keys};
-use crate::mirror::service_calls::{RequestDestination, ServiceCall};
+use crate::mirror::service_calls::{OpenedLink, RequestDestination, ServiceCall};
 use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FollowedResponse, OriginError, into_head_response};
@@ -23,19 +23,25 @@ impl EntryFetch<'_> {
         if !matches!(self.mirror_request.step, MirrorStep::Name) {
             return None;
         }
-        let body = self.entries.early_bodies.claim(self.mirror_request)?;
-        if self.mirror_request.form() == StorageForm::File {
+        let requested = self.as_requested();
+        let body = self.entries.early_bodies.claim(requested)?;
+        if requested.form() == StorageForm::File || self.hub_request.is_some() {
             if Box::pin(self.may_have_file()).await {
                 return None;
             }
-            self.entries.hints.insert(self.mirror_request.key(), UrlHint::Downloaded);
+            self.entries.hints.insert(requested.key(), UrlHint::Downloaded);
         }
         Some(EarlyDownload { body, response: None })
     }
 
+    /// The request as the cache has made it. The file of a hub's branch is fetched at a commit instead.
+    fn as_requested(&self) -> &MirrorRequest {
+        self.request.mirror_request.as_deref().unwrap_or(self.mirror_request)
+    }
+
     /// Whether the cache has any entry for the file's URL. The key of its body is unknown until the service has answered.
     async fn may_have_file(&self) -> bool {
-        let located = &self.mirror_request.located;
+        let located = &self.as_requested().located;
         let store = &self.entries.store;
         let spelled_url = located.client_spelling.as_ref().map(|target| &target.key);
         for url in std::iter::once(&located.target.key).chain(spelled_url) {
@@ -59,8 +65,18 @@ impl EntryFetch<'_> {
         request_headers: &HeaderMap,
         early_download: &mut EarlyDownload,
     ) -> Result<FollowedResponse, OriginError> {
-        let mut download =
-            call.exchange(destination, &Method::GET, request_headers.clone()).await?;
+        let mut download = if self.hub_request.is_some() {
+            // Only the hub's redirect tells whether the file is a blob that the node has.
+            let mut opening_call = ServiceCall::new(self.calls, self.request, self.mirror_request);
+            opening_call.opens_link = true;
+            let mut followed = opening_call.probe(destination, request_headers.clone()).await?;
+            if followed.response.extensions_mut().remove::<OpenedLink>().is_none() {
+                return Ok(followed);
+            }
+            followed
+        } else {
+            call.exchange(destination, &Method::GET, request_headers.clone()).await?
+        };
         match download.response.status().as_u16() {
             200 => {}
             // The storage may demand ranges for a large file.
@@ -72,7 +88,9 @@ impl EntryFetch<'_> {
         }
         let mut head = download.to_head();
         // A registry may say more about a layer than its storage does.
-        if self.mirror_request.form() == StorageForm::Blob && !self.identifies_body(&head)
+        let is_layer =
+            self.mirror_request.form() == StorageForm::Blob && self.hub_request.is_none();
+        if is_layer && !self.identifies_body(&head)
             || !head.response.headers().contains_key(CONTENT_LENGTH)
         {
             head = call.probe(destination, request_headers.clone()).await?;
@@ -86,7 +104,7 @@ impl EntryFetch<'_> {
         let Some(response) = early_download.response else { return };
         let step =
             SharedBodyId::from_headers(name_headers).map_or(MirrorStep::Whole, MirrorStep::Body);
-        let body_request = MirrorRequest { step, ..self.mirror_request.clone() };
+        let body_request = MirrorRequest { step, ..self.as_requested().clone() };
         let cache_key = keys::key(self.entries, self.request, &body_request);
         *early_download.body = EarlyBody::Open { cache_key, response };
     }
