@@ -2,9 +2,11 @@
 
 from collections.abc import Iterator
 
-from rounds import COLD, STATES, Comparison
+from rounds import COLD, FLEET, WARM, Comparison
 from servers import SERVERS
 
+#: The title of each state that is drawn.
+STATES = {COLD: COLD, WARM: WARM, FLEET: f"{FLEET}, cold, replayed"}
 #: The x coordinate at which the first column begins.
 LEFT = 250
 COLUMN = 195
@@ -33,7 +35,7 @@ def svg(comparisons: list[Comparison], distance: str) -> str:
     lines = [
         text(12, 22, "title", "Time of an install, as a multiple of the time with no mirror"),
         text(12, 41, "faint", f"Shorter is better. The line and the seconds show no mirror. {distance}"),
-        *(text(LEFT + COLUMN * column, TOP - 8, "bold", state) for column, state in enumerate(STATES)),
+        *(text(LEFT + COLUMN * column, TOP - 8, "bold", title) for column, title in enumerate(STATES.values())),
     ]
     bottom = TOP
     for comparison in filter(Comparison.mirrors, comparisons):
@@ -58,7 +60,8 @@ def group(comparison: Comparison, top: int) -> Iterator[str]:
         yield f'<g class="{server}">'
         yield text(LEFT - 8, y, "end", SERVERS[server].title)
         for column, state in enumerate(STATES):
-            yield from bar(LEFT + COLUMN * column, y, comparison.multiple(server, state))
+            if comparison.samples(server, state):
+                yield from bar(LEFT + COLUMN * column, y, comparison.multiple(server, state))
         yield "</g>"
 
 

@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 
+import network
 import programs
 import report
 import rig
@@ -26,8 +27,9 @@ def main() -> None:
         # A stand-in fetches its project when it is first made, which needs the network.
         for part in parts:
             stand_in(part.kind)
-        rig.leave_network()
-        report.write([compare(part, options) for part in parts], options)
+        with network.isolated(options.round_trip_ms):
+            comparisons = [compare(part, options) for part in parts]
+        report.write(comparisons, options)
 
 
 if __name__ == "__main__":

@@ -36,7 +36,7 @@ def parse() -> Options:
         type=positive,
         default=1,
         metavar="N",
-        help="the same for npm-real, Verdaccio, proxpi and olah (1)",
+        help="the same for pip, the fleets, Verdaccio, proxpi and olah (1)",
     )
     add("--round-trip", type=positive, default=40, dest="round_trip_ms", metavar="MS", help="to the services (40)")
     add("--login", action="store_true", help="npm, pnpm and hf send a token of the service")

@@ -1,4 +1,4 @@
-"""A mirror's processes, with their folder, their time of day and their CPU time."""
+"""A server's processes, with their folder, their time of day and their CPU time."""
 
 import contextlib
 import os
@@ -8,17 +8,20 @@ import struct
 import subprocess
 import time
 from pathlib import Path
+from string import Template
 
+import rig
 from programs import wall_clock
-from rig import MIRROR_PORT, NIGHT_SECONDS, SCRATCH, Failure, make_empty
+from rig import NIGHT_SECONDS, SCRATCH, TRUST, Failure, address, make_empty
 
 START_SECONDS = 180
 
 
 class Process:
-    def __init__(self) -> None:
+    def __init__(self, name: str, port: int) -> None:
+        self.port = port
         self.child: subprocess.Popen[bytes] | None = None
-        self.folder = SCRATCH / "mirror"
+        self.folder = SCRATCH / name
         make_empty(self.folder)
         self.clock = self.write("clock", "\0" * 8)
         self.log = self.write("log", "")
@@ -29,14 +32,15 @@ class Process:
         return path
 
     def start(self, *command: str | Path, ready: str = "", **variables: str) -> None:
-        """Returns when the mirror listens, and has printed `ready`."""
+        """Returns when the server listens, and has printed `ready`."""
         variables |= {
+            **TRUST,
             "PATH": os.environ["PATH"],
             "HOME": str(self.folder),
             "LD_PRELOAD": str(wall_clock()),
             "WALL_CLOCK": str(self.clock),
         }
-        # The mirror also ends if this program is killed.
+        # The server also ends if this program is killed.
         command = ("setpriv", "--pdeathsig=TERM", *command)
         with self.log.open("w") as log:
             self.child = subprocess.Popen(
@@ -49,10 +53,17 @@ class Process:
                 start_new_session=True,
             )
         deadline = time.monotonic() + START_SECONDS
-        while not (is_listening() and ready in self.log.read_text()):
+        while not (is_listening(self.port) and ready in self.log.read_text()):
             if self.child.poll() is not None or time.monotonic() > deadline:
-                raise Failure("the mirror does not start")
+                raise Failure(f"the {self.folder.name} does not start:\n{self.log.read_text()[-1500:]}")
             time.sleep(0.05)
+
+    def start_nginx(self, template: str, **values: str) -> None:
+        """Fills in `values`, and the addresses and files of the run."""
+        values |= {name: address(getattr(rig, name)) for name in ("ORIGIN", "FILES", "MIRROR", "MIRROR_FILES")}
+        values |= {name: str(getattr(rig, name)) for name in ("AUTHORITY", "CERTIFICATE", "KEY")}
+        settings = Template(Path(__file__).with_name(template).read_text()).safe_substitute(values)
+        self.start("nginx", "-p", self.folder, "-e", "stderr", "-c", self.write("nginx.conf", settings))
 
     def pass_night(self) -> None:
         with self.clock.open("r+b") as clock:
@@ -68,13 +79,13 @@ class Process:
             self.child.wait()
         # Workers may hold the port for a moment longer than their master.
         deadline = time.monotonic() + 10
-        while is_listening() and time.monotonic() < deadline:
+        while is_listening(self.port) and time.monotonic() < deadline:
             time.sleep(0.05)
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
-def is_listening() -> bool:
-    return f":{MIRROR_PORT:04X} 00000000:0000 0A" in Path("/proc/net/tcp").read_text()
+def is_listening(port: int) -> bool:
+    return f":{port:04X} 00000000:0000 0A" in Path("/proc/net/tcp").read_text()
 
 
 def tree_seconds(pid: int) -> float:

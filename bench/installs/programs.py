@@ -10,12 +10,13 @@ from rig import TOP, Failure, run
 #: Each program with its packages.
 FROM_NPM = {"npm": "npm@11.19.1", "pnpm": "pnpm@10.34.11", "verdaccio": "verdaccio@6.8.0"}
 FROM_PYPI = {
+    "pip": ["pip==26.3.1"],
     "uv": ["uv==0.14.0"],
     "hf": ["huggingface_hub==2.9.0"],
     "gunicorn": ["proxpi==1.3.1", "gunicorn"],
     "olah-cli": ["olah==0.5.4"],
 }
-FROM_DEBIAN = {"tc": "iproute2", "nginx": "nginx", "docker-registry": "docker-registry", "skopeo": "skopeo"}
+FROM_DEBIAN = {"tc": "iproute2"} | {name: name for name in ("curl", "openssl", "nginx", "docker-registry", "skopeo")}
 
 
 def install_all() -> None:

@@ -54,8 +54,6 @@ class Project:
     documents: dict[str, dict[str, bytes]] = field(default_factory=dict)
     #: The documents that change overnight.
     daily: set[str] = field(default_factory=set)
-    #: For each document of npm, the documents of the installed versions' dependencies.
-    dependencies: dict[str, set[str]] = field(default_factory=dict)
 
 
 @once
@@ -152,13 +150,10 @@ def read_npm_cache(folder: Path) -> dict[str, bytes]:
 
 def add_npm_package(project: Project, path: str, full: dict[str, Any]) -> None:
     versions = {}
-    project.dependencies[path] = set()
     for number, version in full["versions"].items():
         versions[number] = {key: version[key] for key in version if key in ABBREVIATED_FIELDS}
         if version["dist"]["tarball"].removeprefix(ORIGIN) in project.files:
             project.documents[f"{path}/{number}"] = {FULL: compressed(version)}
-            for key in ("dependencies", "optionalDependencies", "peerDependencies"):
-                project.dependencies[path].update(f"/{name}" for name in version.get(key, {}))
     modified = full.get("time", {}).get("modified")
     abbreviated = {"name": full["name"], "dist-tags": full["dist-tags"], "versions": versions, "modified": modified}
     project.documents[path] = {FULL: compressed(full), ABBREVIATED: compressed(abbreviated)}

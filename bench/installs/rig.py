@@ -1,7 +1,6 @@
-"""The folders, the addresses and the network of a run."""
+"""The folders and the addresses of a run."""
 
 import contextlib
-import ctypes
 import fcntl
 import shutil
 import subprocess
@@ -10,7 +9,7 @@ from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
 RESULTS = TOP / "bench/target/installs"
-DATA = RESULTS / "data"
+DATA = RESULTS / "prepared"
 SCRATCH = TOP / "bench/target/scratch/files"
 NEEDED_GIB = 6
 
@@ -18,13 +17,18 @@ NEEDED_GIB = 6
 ORIGIN_PORT = 8000
 FILES_PORT = 8001
 MIRROR_PORT = 8100
-ORIGIN = f"http://127.0.0.1:{ORIGIN_PORT}"
-FILES = f"http://127.0.0.1:{FILES_PORT}"
-MIRROR = f"http://127.0.0.1:{MIRROR_PORT}"
-MIRROR_FILES = f"http://127.0.0.1:{MIRROR_PORT + 1}"
+ORIGIN = f"https://127.0.0.1:{ORIGIN_PORT}"
+FILES = f"https://127.0.0.1:{FILES_PORT}"
+MIRROR = f"https://127.0.0.1:{MIRROR_PORT}"
+MIRROR_FILES = f"https://127.0.0.1:{MIRROR_PORT + 1}"
 
 NIGHT_SECONDS = 14 * 3600
-CLONE_NEWNET = 0x4000_0000
+
+AUTHORITY = SCRATCH / "authority.pem"
+CERTIFICATE = SCRATCH / "certificate.pem"
+KEY = SCRATCH / "key.pem"
+#: The variables by which clients and mirrors trust the run's servers.
+TRUST = dict.fromkeys(["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "npm_config_cafile"], str(AUTHORITY))
 
 
 class Failure(Exception):
@@ -41,6 +45,10 @@ def run(*command: str | Path, cwd: Path = TOP, env: Mapping[str, str] | None = N
         output = (result.stdout + result.stderr)[-1500:].decode(errors="replace")
         raise Failure(f"{command[0]} has failed:\n{output}")
     return result.stdout
+
+
+def address(url: str) -> str:
+    return url.removeprefix("https://")
 
 
 def make_empty(folder: Path) -> None:
@@ -61,16 +69,3 @@ def claim_scratch() -> Iterator[None]:
         if shutil.disk_usage(SCRATCH).free < NEEDED_GIB << 30:
             raise Failure(f"this benchmark needs {NEEDED_GIB} GiB in {SCRATCH}; make room")
         yield
-
-
-def leave_network() -> None:
-    """Moves into a namespace that has only loopback. There, the two ports of a mirror send at the rate of a LAN."""
-    if ctypes.CDLL(None).unshare(CLONE_NEWNET):
-        raise Failure("cannot make a network namespace; run this as root, with CAP_SYS_ADMIN")
-    for command in (
-        "ip link set lo up",
-        "tc qdisc add dev lo root handle 1: htb",
-        "tc class add dev lo parent 1: classid 1:1 htb rate 1gbit burst 256k cburst 256k quantum 65536",
-        f"tc filter add dev lo parent 1: protocol ip u32 match ip sport {MIRROR_PORT} 0xfffe flowid 1:1",
-    ):
-        run(*command.split())

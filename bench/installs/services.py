@@ -8,7 +8,7 @@ import time
 from urllib.parse import unquote
 
 import projects
-from distance import Reply, Request, Service
+from front import Reply, Request, Service
 from projects import ABBREVIATED, IMAGE, MODEL, Project, sha256
 from rig import FILES, ORIGIN
 

@@ -12,7 +12,7 @@ pub(crate) enum Benchmark {
     /// The node's whole workloads, hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
     #[value(aliases = ["http", "proxy"])]
     Node,
-    /// Installs with npm, pnpm, uv, hf and skopeo, beside nginx, Verdaccio, proxpi, olah and the Distribution registry; as root
+    /// Installs with npm, pnpm, uv, pip, hf and skopeo, beside nginx, Verdaccio, proxpi, olah and the Distribution registry; as root
     Installs,
     /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root
     Cold,
