@@ -254,7 +254,7 @@ impl OriginStream {
             body.poll_read(cx, &mut capacity[..max_len]).map_ok(|read| (read > 0).then_some(read))
         });
         let read = read.await?.unwrap_or(0);
-        self.advance_checked(&capacity[..read])?;
+        self.advance_checked(&capacity[..read]).await?;
         buffer.advance(read).map_err(OriginError::broken)?;
         if self.hasher.is_some() {
             Box::pin(self.hash(buffer.filled().slice(start..))).await?;
@@ -265,7 +265,7 @@ impl OriginStream {
     /// Returns the next chunk without copying it, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
         let bytes = self.read_or_resume(BodyReader::poll_chunk).await?;
-        self.advance_checked(bytes.as_deref().unwrap_or_default())?;
+        self.advance_checked(bytes.as_deref().unwrap_or_default()).await?;
         if self.hasher.is_some() {
             Box::pin(self.hash(bytes.clone().unwrap_or_default())).await?;
         }
@@ -273,13 +273,13 @@ impl OriginStream {
     }
 
     /// Advances the position past `bytes`. Fails if they complete a slice that does not match the sending member's checksum.
-    fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
+    async fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
         if self.owner.is_none() {
             self.traffic.count_received(bytes.len());
         }
         if self.checksums.as_mut().is_some_and(|checksums| !checksums.verify_next(bytes)) {
-            self.bodies.record_corrupt_delivery(&self.request);
+            self.bodies.record_corrupt_delivery(&self.request).await;
             return Err(log_checksum_mismatch(&self.request));
         }
         Ok(())
@@ -298,7 +298,7 @@ impl OriginStream {
         };
         let hasher = hasher.finish().await.map_err(OriginError::broken)?;
         self.computed_digest = hasher.computed_digest().map(Box::new);
-        self.bodies.verify(&self.request, &hasher)
+        self.bodies.verify(&self.request, &hasher).await
     }
 
     /// Reads from the response by calling `poll` with the number of bytes left. If the response fails or is too slow, continues from a new
@@ -405,7 +405,7 @@ impl OriginStream {
                 && checksum.as_ref().is_some_and(|sum| sum.finalize() != reread_checksum.finalize())
             {
                 if hasher.is_some() {
-                    self.bodies.record_corrupt_delivery(&self.request);
+                    self.bodies.record_corrupt_delivery(&self.request).await;
                 }
                 return Err(OriginError::Replaced);
             }

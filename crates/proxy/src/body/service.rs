@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use straightway_cache::{CacheError, Purge};
 use straightway_caching::Timestamp;
@@ -136,7 +137,7 @@ impl BodyService {
 
     /// Checks the digest of a body after `hasher` has seen all its bytes. A mismatch is logged, counted and returned as an error. The
     /// exception is an advisory checksum (a `.sha1` file), whose mismatch is [tolerated](Self::tolerate_mismatch).
-    pub(crate) fn verify(
+    pub(crate) async fn verify(
         &self,
         request: &ProxyRequest,
         hasher: &Hasher,
@@ -149,28 +150,29 @@ impl BodyService {
             self.tolerate_mismatch(request, hasher);
             return Ok(());
         }
-        self.record_digest_mismatch(request);
+        self.record_digest_mismatch(request).await;
         Err(OriginError::WrongDigest)
     }
 
-    /// Logs and counts a digest mismatch.
-    pub(crate) fn record_digest_mismatch(&self, request: &ProxyRequest) {
+    /// Logs and counts a digest mismatch, and [records](Self::record_corrupt_delivery) it.
+    pub(crate) fn record_digest_mismatch(&self, request: &ProxyRequest) -> BoxFuture<'_, ()> {
         tracing::error!(
             url = &*request.logged_url(),
             "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
         );
         self.wrong_digests.fetch_add(1, Ordering::Relaxed);
-        self.record_corrupt_delivery(request);
+        self.record_corrupt_delivery(request)
     }
 
     /// Records that clients may have received corrupt bytes of this body, so that they cannot resume and complete a corrupt file. Also
-    /// notifies the other members, because a client may resume at any of them.
-    pub(crate) fn record_corrupt_delivery(&self, request: &ProxyRequest) {
-        self.corrupt_deliveries.record(request.body_identifiers());
+    /// notifies the other members, because a client may resume at any of them. The result waits until a restart would remember it.
+    pub(crate) fn record_corrupt_delivery(&self, request: &ProxyRequest) -> BoxFuture<'_, ()> {
+        let journal_write = self.corrupt_deliveries.record(request.body_identifiers());
         let mut call = request.for_range(None);
         call.stripe_role = StripeRole::Damaged;
         let origins = self.origins.clone();
         self.background.spawn(async move { origins.notify_members(&call).await });
+        journal_write
     }
 
     /// Whether clients may recently have received wrong bytes of this request's body.

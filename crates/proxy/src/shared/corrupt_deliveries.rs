@@ -3,6 +3,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use straightway_mirrors::Sha256;
 
 use crate::bounded_table::BoundedTable;
@@ -29,13 +30,21 @@ impl CorruptDeliveries {
         self.journal.get_or_init(|| JournalFile::open(path, MAX_AGE, replay));
     }
 
-    pub(crate) fn record(&self, names: impl Iterator<Item = String>) {
+    /// Records the names at once. Await the result before cutting a client, which may resume at a node that has restarted meanwhile.
+    #[must_use = "a stop or a crash loses an entry that is not written"]
+    pub(crate) fn record(&self, names: impl Iterator<Item = String>) -> BoxFuture<'_, ()> {
+        let journal = self.journal.get();
         for hash in names.map(|name| stable_hash(&name)) {
             self.initial_ages.insert(hash, Duration::ZERO);
-            if let Some(journal) = self.journal.get() {
+            if let Some(journal) = journal {
                 journal.append(&hash);
             }
         }
+        Box::pin(async move {
+            if let Some(journal) = journal {
+                journal.wait_until_written().await;
+            }
+        })
     }
 
     /// The time since wrong bytes were last found under any of these names.
@@ -66,6 +75,19 @@ pub(crate) fn stable_hash(name: &str) -> u64 {
 mod tests {
     use super::*;
     use crate::clock::now_ms;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crash_right_after_the_record_does_not_lose_it() {
+        let folder = tempfile::tempdir().unwrap();
+        for number in 0..20 {
+            let path = folder.path().join(format!("{number}/journal"));
+            let [before, after] = [(); 2].map(|()| CorruptDeliveries::default());
+            before.open_journal(path.clone());
+            before.record(["file".to_owned()].into_iter()).await;
+            after.open_journal(path);
+            assert!(after.is_recent(["file"]));
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_entry_keeps_its_age_across_a_restart() {

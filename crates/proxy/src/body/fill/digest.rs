@@ -59,11 +59,14 @@ pub(super) async fn check(
     request: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
 ) {
-    let matches_digest = |hasher| bodies.verify(&request, hasher).is_ok();
     let hash_result =
         hash(&bodies, &request, &fill).await.ok_or_log("a sliced body stays unverified");
+    let is_wrong = match hash_result.as_ref().and_then(|(sums, _)| sums.0.as_deref()) {
+        Some(hasher) => bodies.verify(&request, hasher).await.is_err(),
+        None => false,
+    };
     let verdict = match &hash_result {
-        Some((sums, newest_ms)) if sums.0.as_deref().is_none_or(matches_digest) => {
+        Some((sums, newest_ms)) if !is_wrong => {
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
                 let computed = sums.0.as_deref().and_then(Hasher::computed_digest);
                 bodies.store.note_verified(request.policy(), &fill.body, newest_ms, computed).await;

@@ -140,7 +140,7 @@ async fn skip_lead(
         chunk = body.next().await.ok_or(OriginError::Replaced)??;
         let len = lead.len().min(chunk.len());
         if lead.split_to(len) != chunk[..len] {
-            file.cache.bodies.record_digest_mismatch(&file.request);
+            file.cache.bodies.record_digest_mismatch(&file.request).await;
             drop(file.abort_if_corrupt().await);
             return Err(OriginError::WrongDigest.into());
         }

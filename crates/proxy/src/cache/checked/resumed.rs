@@ -179,7 +179,7 @@ impl ComparedRange {
         if let Some(verified_sum) = self.whole_read.join_next().await
             && verified_sum.map_err(OriginError::broken)?? != self.checksum.finalize()
         {
-            cache.bodies.record_digest_mismatch(request);
+            cache.bodies.record_digest_mismatch(request).await;
         }
         // This also covers a check that has found the client's earlier bytes wrong, and has removed them before the whole read began.
         match cache.bodies.corrupt_deliveries.age(request.body_identifiers()) {

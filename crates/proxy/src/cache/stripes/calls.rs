@@ -199,7 +199,7 @@ impl HttpCache {
         let store = self.store.uncounted();
         match call.stripe_role {
             StripeRole::WrongDigest | StripeRole::Damaged => {
-                bodies.corrupt_deliveries.record(call.body_identifiers());
+                bodies.corrupt_deliveries.record(call.body_identifiers()).await;
             }
             StripeRole::Outdated => bodies.hints.insert(call.key(), UrlHint::NoStripes),
             _ => {}

@@ -150,7 +150,7 @@ impl DigestCheckHandle {
         let OriginFallback { bodies, request, head, .. } = &self.source.fallback;
         self.progress.send_modify(|state| state.has_new_slice = true);
         let error = log_checksum_mismatch(request);
-        bodies.corrupt_deliveries.record(request.body_identifiers());
+        bodies.corrupt_deliveries.record(request.body_identifiers()).await;
         // Wait for the members, so that they know before the client is cut and resumes at one of them.
         self.source
             .cache
@@ -252,7 +252,7 @@ impl StripedBodyHasher {
         progress: &watch::Sender<CheckProgress>,
     ) -> Result<(), OriginError> {
         let OriginFallback { bodies, request, .. } = &source.fallback;
-        if bodies.verify(request, &self.hasher).is_err() {
+        if bodies.verify(request, &self.hasher).await.is_err() {
             return Err(discard_corrupt_body(source, progress).await);
         }
         let sums = self.slice_sums.iter().copied().chain([self.current_sum.take()]).collect();
@@ -421,7 +421,7 @@ impl DigestCheckTask {
             return Ok(true);
         }
         let OriginFallback { bodies, request, .. } = &self.source.fallback;
-        bodies.record_digest_mismatch(request);
+        bodies.record_digest_mismatch(request).await;
         discard_corrupt_body(&self.source, &self.progress).await;
         Ok(false)
     }

@@ -158,7 +158,7 @@ impl<'a> EntryFetch<'a> {
             .await
             .map_err(IndexReadError::Error),
             (MirrorStep::Name, _) => Ok(to_name_entry(response)),
-            _ => self.check_empty(&method, response).map_err(IndexReadError::Error),
+            _ => self.check_empty(&method, response).await.map_err(IndexReadError::Error),
         }
     }
 

@@ -216,7 +216,7 @@ impl EntryFetch<'_> {
 
     /// Verifies the digest of an empty body immediately. Other bodies are verified before their last byte is delivered, but an empty body
     /// has no last byte.
-    pub(super) fn check_empty(
+    pub(super) async fn check_empty(
         &self,
         method: &Method,
         response: Response<OriginBody>,
@@ -224,7 +224,7 @@ impl EntryFetch<'_> {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
         if let Some(hasher) = hasher {
-            self.entries.bodies.verify(self.request, &hasher)?;
+            self.entries.bodies.verify(self.request, &hasher).await?;
         }
         Ok(response)
     }
