@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bundle;
+mod checksum;
 mod client_setup;
 mod digest;
 mod document;
@@ -39,6 +40,7 @@ mod ties;
 #[cfg(test)]
 extern crate self as straightway_mirrors;
 
+pub use checksum::{Checksum, ChecksumAlgorithm};
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, RepodataFormat, Rewrite, Rewriter};
@@ -61,9 +63,11 @@ pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsObject};
 pub use name::NameError;
 pub use preset::{
-    ArtifactName, Client, DocumentNeed, Family, FurtherDocument, Origin, PackageKind, PathRole,
-    Preset, PresetInfo, ReleaseRules, SelectError, SelectedFile, Selection, UpstreamLocation,
-    UpstreamService, WantedVersion,
+    AddRows, ArtifactName, Client, DocumentNeed, Family, FetchPlan, FetchStep, FurtherDocument,
+    IndexInputs, OpenStored, Origin, PackageKind, PathRole, PlainFiles, PlannedFile, Preset,
+    PresetInfo, ReadDocuments, ReadSeek, ReleaseRules, SelectError, SelectedFile, Selection,
+    SharedIndex, UpstreamLocation, UpstreamService, WantedVersion, WrittenDocument,
+    WrittenDocuments, WrittenIndex,
 };
 pub use read_only::ReadOnlyPost;
 pub use releases::{

@@ -2,6 +2,7 @@
 mod family;
 pub(crate) mod locks;
 mod name;
+pub(crate) mod plain;
 mod release_rules;
 mod selection;
 pub(crate) mod uploads;
@@ -13,6 +14,10 @@ use percent_encoding::percent_decode_str;
 
 pub use self::family::{Family, PackageKind};
 pub use self::name::ArtifactName;
+pub use self::plain::{
+    AddRows, FetchPlan, FetchStep, IndexInputs, OpenStored, PlainFiles, PlannedFile, ReadDocuments,
+    ReadSeek, SharedIndex, WrittenDocument, WrittenDocuments, WrittenIndex,
+};
 pub use self::release_rules::{PathRole, ReleaseRules};
 pub use self::selection::{
     DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection, WantedVersion,

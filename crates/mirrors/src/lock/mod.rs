@@ -9,6 +9,7 @@ mod unread;
 
 pub use self::format::LockFormat;
 pub use crate::preset::locks::gaps::WheelGap;
+pub use crate::preset::locks::hash::LockHash;
 pub use crate::preset::locks::location::IndexLocation;
 pub use crate::preset::locks::machine::{PythonVersion, TargetMachine};
 pub use crate::preset::locks::package::{

@@ -2,6 +2,7 @@
 use super::Preset;
 use super::locks::package::BuildRules;
 use super::locks::reader::LockReader;
+use super::plain::PlainFiles;
 use super::release_rules::ReleaseRules;
 use super::selection::{SelectError, Selection, WantedVersion};
 use super::uploads::reader::UploadReader;
@@ -53,6 +54,11 @@ pub trait PackageKind: Preset {
     /// The formats of lock files that this kind's tools write.
     fn locks(&self) -> &'static [LockReader] {
         &[]
+    }
+
+    /// If a version is just the files that a lock names, how those are fetched and listed. Such a kind has no [page](Self::page_of).
+    fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
+        None
     }
 
     /// How clients publish a team's own packages. `None` if the node cannot store any.
@@ -154,6 +160,11 @@ impl Family {
     /// How the node follows an install, if it can.
     pub fn installs(self) -> Option<&'static dyn InstallRules> {
         self.package()?.installs()
+    }
+
+    /// See [`PackageKind::plain_files`].
+    pub fn plain_files(self) -> Option<&'static dyn PlainFiles> {
+        self.package()?.plain_files()
     }
 
     /// How clients publish own packages, if they can.

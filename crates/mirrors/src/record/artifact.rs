@@ -61,9 +61,13 @@ pub struct ArtifactRecord {
     /// True if the command `tag` has given the version a tag, so the service's earlier answers may contradict it. Exports leave it out.
     #[serde(default, rename = "retagged", skip_serializing_if = "std::ops::Not::not")]
     pub is_retagged: bool,
-    /// For PyPI: the path of the package index that lists this version. `None` for the default index, `simple/`.
+    /// For PyPI: the path of the package index that lists this version. `None` for the default index, `simple/`. For
+    /// [plain files](crate::PlainFiles): their folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<String>,
+    /// For plain files: what the shared indexes say about themselves, by path. An index may be needed although it lists no kept file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
     /// For an image: maps each signature or attestation tag to its manifest digest. These manifests and their layers are included in
     /// `files`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,6 +95,15 @@ pub struct Referrer {
     pub subject: String,
     /// The referrer's descriptor, as listed by the OCI referrers API.
     pub descriptor: Value,
+}
+
+/// What an index of many packages says about one file.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct IndexRow {
+    /// The percent-encoded path of the index, without the ending of its compression.
+    pub index: String,
+    /// The whole entry, as the service has written it.
+    pub text: String,
 }
 
 /// A file in an [`ArtifactRecord`].
@@ -122,6 +135,9 @@ pub struct RecordedFile {
     /// For PyPI: extra attributes of the file's HTML link, which cannot be derived from the rest of this struct.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attributes: Option<ServiceEntry>,
+    /// For plain files: its rows, at most one for each index.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<IndexRow>,
     /// The mirror-relative path that lock files use for this file, if it differs from [`ArtifactRecord::path_of`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
@@ -155,12 +171,21 @@ impl RecordedFile {
             upload_time: None,
             entry: None,
             attributes: None,
+            rows: Vec::new(),
             path: None,
             is_omitted: false,
             is_withdrawn: false,
             readers: FileReaders::default(),
             blob: None,
             media_type: None,
+        }
+    }
+
+    /// Adds `row`, in place of an earlier one of its index. A channel corrects the dependencies of its packages.
+    pub(crate) fn set_row(&mut self, row: IndexRow) {
+        match self.rows.binary_search_by(|other| other.index.cmp(&row.index)) {
+            Ok(position) => self.rows[position] = row,
+            Err(position) => self.rows.insert(position, row),
         }
     }
 
@@ -191,6 +216,7 @@ impl ArtifactRecord {
             is_local: false,
             is_retagged: false,
             index: None,
+            headers: BTreeMap::new(),
             signatures: BTreeMap::new(),
             referrers: BTreeMap::new(),
             locks: BTreeSet::new(),
@@ -286,6 +312,9 @@ impl ArtifactRecord {
                 file.entry = file.entry.take().or_else(|| earlier_file.entry.clone());
                 file.attributes =
                     file.attributes.take().or_else(|| earlier_file.attributes.clone());
+                for row in std::mem::replace(&mut file.rows, earlier_file.rows.clone()) {
+                    file.set_row(row);
+                }
             }
         }
         // Inherit npm's version metadata only if the tarball's digest is unchanged. If the registry has replaced the tarball, the old
@@ -312,6 +341,9 @@ impl ArtifactRecord {
         if self.folders.is_empty() {
             self.folders.clone_from(&earlier.folders);
         }
+        for (path, header) in &earlier.headers {
+            self.headers.entry(path.clone()).or_insert_with(|| header.clone());
+        }
         self.meta = self.meta.take().or_else(|| earlier.meta.clone());
         self.time = self.time.take().or_else(|| earlier.time.clone());
         self.add_aliases(earlier.aliases.iter().cloned());
@@ -329,11 +361,13 @@ impl ArtifactRecord {
         }
     }
 
-    /// The total size in bytes of the upstream JSON metadata in this record.
+    /// The total size in bytes of the upstream metadata in this record.
     pub fn entry_bytes(&self) -> usize {
         let file_entries = self.files.iter().flat_map(|file| [&file.entry, &file.attributes]);
         let entries = file_entries.chain([&self.document, &self.description, &self.meta]).flatten();
-        entries.chain(self.folders.values()).map(ServiceEntry::bytes).sum()
+        let rows = self.files.iter().flat_map(|file| &file.rows).map(|row| row.text.len());
+        let texts = rows.chain(self.headers.values().map(String::len));
+        entries.chain(self.folders.values()).map(ServiceEntry::bytes).chain(texts).sum()
     }
 }
 

@@ -24,7 +24,7 @@ pub use crate::kinds::hub::record::{file_table, hub_response, own_commit};
 
 pub use crate::kinds::oci::record as image;
 pub(crate) use artifact::MAX_ALIASES;
-pub use artifact::{ArtifactRecord, RecordedFile, Referrer};
+pub use artifact::{ArtifactRecord, IndexRow, RecordedFile, Referrer};
 pub use names::{encoded_path, is_safe_path};
 pub(crate) use names::{is_lower_hex, is_safe_relative_path};
 pub use page_choice::{PageRating, StoredPage, choose_pages};

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct IndexLocation {
     /// The index's path at the node, or `None` if the node does not know the index.
     pub path: Option<String>,
+    /// The path of the route that serves it.
+    pub route_path: Option<String>,
     /// Whether only the URL's path fits, as in a lock that was made at another site.
     pub is_guess: bool,
     /// Whether the path belongs to a mirror, and not to a plain route.

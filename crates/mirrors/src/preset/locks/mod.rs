@@ -1,5 +1,6 @@
 //! What the readers of lock files share, whatever their kind.
 pub(crate) mod gaps;
+pub(crate) mod hash;
 pub(crate) mod location;
 pub(crate) mod machine;
 pub(crate) mod package;

@@ -8,10 +8,11 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::gaps::WheelGap;
+use super::hash::LockHash;
 use super::location::IndexLocation;
 use super::machine::TargetMachine;
 use crate::digest::Digest;
-use crate::preset::ArtifactName;
+use crate::preset::{ArtifactName, Family, Preset, SharedIndex};
 use crate::sha256::Sha256;
 
 /// Maximum number of packages in a lock file. Equal to the maximum number of files in a bundle.
@@ -53,6 +54,15 @@ pub struct LockedPackage {
     /// Whether the lock names no index, so that the first of `indexes` is derived from the URL of a file.
     #[serde(default)]
     pub is_index_inferred: bool,
+    /// For [plain files](crate::PlainFiles), the percent-encoded path between an index and the names in `files`.
+    #[serde(default)]
+    pub folder: String,
+    /// For plain files, whether `warm` may add to `files` or rename them. An export then takes all that is stored of the version.
+    #[serde(default)]
+    pub has_unnamed_files: bool,
+    /// For plain files, the indexes that have their rows.
+    #[serde(skip)]
+    pub shared_indexes: Arc<[SharedIndex]>,
     /// Where the node serves each of `indexes`. Filled in only during an export.
     #[serde(skip)]
     pub locations: Vec<Arc<IndexLocation>>,
@@ -91,10 +101,15 @@ pub trait BuildRules: Sync {
 
 impl ParsedLockFile {
     /// Computes a digest of all pinned names and versions and stores it in each package. The digest identifies the lock file regardless of
-    /// entry order and format.
+    /// entry order, format and addresses. Plain files count by their names, because two locks may pin other builds of the same versions.
     pub(crate) fn with_digest(mut self) -> Self {
-        let names: BTreeSet<_> =
-            self.packages.iter().map(|package| package.name.to_string()).collect();
+        let mut names = BTreeSet::new();
+        for LockedPackage { name, files, .. } in &self.packages {
+            names.insert(name.to_string());
+            if name.kind.family().plain_files().is_some() {
+                names.extend(files.keys().map(|file| format!("{name} {file}")));
+            }
+        }
         let digest = names
             .iter()
             .fold(Sha256::new(), |hasher, name| hasher.chain_update(name).chain_update([0]))
@@ -184,12 +199,17 @@ impl LockedPackage {
                 character.is_ascii_alphanumeric() || punctuation.contains(character)
             })
         };
+        let family = crate::kinds::find_preset(kind).map(Preset::family);
+        let [name_marks, version_marks] = match family.and_then(Family::plain_files) {
+            Some(_) => ["/-_.~+:", "-_.+!~/@"],
+            None => ["@/-_.~!*'()", "-_.+!"],
+        };
         let parsed_name = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
         let name = parsed_name
             .filter(|parsed| {
                 parsed.version.as_deref() == Some(version)
-                    && is_plain(name, "@/-_.~!*'()")
-                    && is_plain(version, "-_.+!")
+                    && is_plain(name, name_marks)
+                    && is_plain(version, version_marks)
             })
             .ok_or_else(|| {
                 format!(
@@ -205,6 +225,9 @@ impl LockedPackage {
             is_wheel_only: false,
             indexes: Vec::default(),
             is_index_inferred: false,
+            folder: String::new(),
+            has_unnamed_files: false,
+            shared_indexes: Arc::default(),
             locations: Vec::default(),
             lock: String::new(),
         })
@@ -294,6 +317,12 @@ impl LockedPackage {
     /// Returns the digests that the lock file allows for `file`. Empty if it specifies no hash.
     pub fn digests_of(&self, file: &str) -> Vec<Digest> {
         self.hashes_of(file).iter().filter_map(|hash| hash.parse().ok()).collect()
+    }
+
+    /// Returns all hashes that the lock file allows for `file`, also those that are no digests.
+    pub(crate) fn lock_hashes_of(&self, file: &str) -> Vec<LockHash> {
+        let kind = self.name.kind.record_kind();
+        self.hashes_of(file).iter().filter_map(|hash| LockHash::parse(kind, hash)).collect()
     }
 
     fn hashes_of(&self, file: &str) -> &[String] {

@@ -1,0 +1,25 @@
+//! [`LockHash`]: a hash that a lock demands of a file.
+use crate::digest::Digest;
+use crate::kind::RecordKind;
+
+/// One of the hashes that a lock allows.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum LockHash {
+    /// A digest of the bytes.
+    Digest(Digest),
+    /// Their MD5, in hexadecimal digits in lower case.
+    Md5(String),
+    /// A hash that only the kind [can compute](crate::PlainFiles::hash_unpacked), as the lock spells it.
+    Unpacked(RecordKind, String),
+}
+
+impl LockHash {
+    /// Parses `ALGORITHM:VALUE`, which a reader of `kind` has checked.
+    pub(super) fn parse(kind: Option<RecordKind>, text: &str) -> Option<Self> {
+        Some(match (text.parse(), text.strip_prefix("md5:")) {
+            (Ok(digest), _) => Self::Digest(digest),
+            (Err(()), Some(hex)) => Self::Md5(hex.to_ascii_lowercase()),
+            (Err(()), None) => Self::Unpacked(kind?, text.to_owned()),
+        })
+    }
+}
