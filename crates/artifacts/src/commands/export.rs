@@ -18,6 +18,7 @@ use straightway_proxy::transfer::{BundleOperator, TransferError};
 use super::locked;
 use crate::bundle::{ArtifactReader, BundleExport, ExportBuilder};
 use crate::error::KeepError;
+use crate::image::attestations;
 use crate::keep::{KeepStatus, Keeps};
 use crate::ledger::{LOST_LEDGER_ADVICE, SiteLedger};
 use crate::search::{Finder, no_match_text};
@@ -132,7 +133,7 @@ impl Exporter {
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
             let artifacts =
                 self.with_withdrawals(self.finder.with_aliases(artifacts).await).await?;
-            let unwanted_warnings = artifacts.iter().filter_map(unwanted_warning).collect();
+            let content_warnings = content_warnings(&artifacts);
             let mut builder =
                 ExportBuilder::new(ArtifactReader::new(reader), earlier_files, request.verify);
             let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
@@ -141,8 +142,7 @@ impl Exporter {
             let lock_warnings = locked::verify(&request.locked, &omitted_names, bundle.records())?;
             let failures = failures.into_values().collect();
             let warnings =
-                [failures, warnings, dependency_warnings, lock_warnings, unwanted_warnings]
-                    .concat();
+                [failures, warnings, dependency_warnings, lock_warnings, content_warnings].concat();
             Ok(PreparedExport { bundle, left_out: omitted_names, missing_members, warnings })
         })
     }
@@ -336,6 +336,14 @@ impl Exporter {
         });
         Ok(search.await?.0)
     }
+}
+
+/// Warns of the versions that the other site should not serve, or that some of its clients cannot pull.
+fn content_warnings(artifacts: &[Artifact]) -> Vec<String> {
+    // An image is listed once for each tag.
+    let unattested: BTreeSet<_> =
+        artifacts.iter().filter_map(attestations::export_warning).collect();
+    artifacts.iter().filter_map(unwanted_warning).chain(unattested).collect()
 }
 
 /// Warns of a denied or withdrawn version. The bundle has it anyway, because it may be the only backup.

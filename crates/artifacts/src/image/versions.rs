@@ -7,6 +7,7 @@ use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ImageDescriptor, ImageManifest, Sha256};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 
+use super::attestations;
 use crate::stored::batch::ProbeBatch;
 use crate::stored::files::{FileContent, UnmeasuredFile, measure};
 use crate::stored::repository::StoredRepository;
@@ -213,6 +214,8 @@ impl ImageKeys<'_> {
                 .chain(config);
             layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
             let Some(parts) = &manifest.manifests else { continue };
+            let stored_manifest = |digest: &str| self.manifests.get(digest)?.parsed.as_ref();
+            artifact.attestations.extend(attestations::list(parts, stored_manifest));
             let pulled_parts = self.pulled_parts(parts, &recorded_digests);
             let images = || pulled_parts.iter().filter(|part| part.attested_digest().is_none());
             artifact.is_listed &= parts.is_empty() || images().next().is_some();

@@ -11,6 +11,7 @@ use straightway_proxy::probe::{PullStats, StoredKey};
 use straightway_proxy::route::Route;
 
 use crate::fault::KeepFault;
+use crate::image::attestations::Attestation;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
 pub(crate) const MIN_COMMIT_DIGITS: usize = 7;
@@ -44,6 +45,8 @@ pub struct Artifact {
     pub(crate) locks: BTreeSet<String>,
     /// The platforms that have been pulled, for a multi-platform image.
     pub platforms: Vec<String>,
+    /// The attestations that the index of a multi-platform image lists, whether or not they are stored.
+    pub(crate) attestations: Vec<Attestation>,
     /// Whether the version's file list, manifests or index page are stored. If not, `files` contains only the files whose URLs are cached.
     pub is_listed: bool,
     /// Whether kept metadata is missing from the caches: a file list, manifest, index page, branch or tag.

@@ -57,6 +57,7 @@ impl StoredRepository {
             stored_ms: None,
             pointers: Vec::new(),
             platforms: Vec::new(),
+            attestations: Vec::new(),
             fallback_for: Vec::new(),
             attachments: Vec::new(),
             is_attachment: false,

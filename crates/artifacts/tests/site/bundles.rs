@@ -225,7 +225,12 @@ fn own_model(version: Version, named: &[(String, &[u8])], since: BTreeSet<Earlie
         ..ArtifactRecord::new(RecordKind::HuggingFace, name, version.revision().to_owned())
     };
     let files = EarlierFile::all_of(&record).collect();
-    Bundle { bytes: archive(record, &bodies, since), files, versions: vec![version] }
+    Bundle {
+        bytes: archive(record, &bodies, since),
+        files,
+        versions: vec![version],
+        warnings: Vec::new(),
+    }
 }
 
 /// `bodies` has the files by their SHA-256.

@@ -16,6 +16,7 @@
 #![recursion_limit = "256"]
 
 mod absences;
+mod attestations;
 mod bundles;
 mod capitalizations;
 mod cluster;

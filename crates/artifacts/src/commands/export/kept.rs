@@ -178,6 +178,7 @@ fn platform_of_index(
     let mut platform = index.clone();
     platform.revision = Some(digest.to_owned());
     platform.pointers.clear();
+    platform.attestations.clear();
     for file in &mut platform.files {
         file.is_kept = references.contains(file.name.as_str());
     }

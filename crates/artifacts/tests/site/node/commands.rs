@@ -12,8 +12,8 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use serde_json::{Value, json};
 use straightway_artifacts::bundle::BlobSource;
 use straightway_artifacts::commands::{
-    ExportRequest, ImportPurpose, ImportRequest, ImportRights, PruneReport, PruneRequest,
-    VerifyProgress, VerifyReport,
+    ExportRequest, ImportPurpose, ImportRequest, ImportRights, PreparedExport, PruneReport,
+    PruneRequest, VerifyProgress, VerifyReport,
 };
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
@@ -70,6 +70,7 @@ pub(crate) struct Bundle {
     pub(crate) bytes: Bytes,
     pub(crate) files: BTreeSet<EarlierFile>,
     pub(crate) versions: Vec<Version>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Bundle {
@@ -241,6 +242,15 @@ impl Node {
         time: Option<KeepDuration>,
     ) -> CommandResult<Vec<KeepSummary>> {
         let options = WarmOptions { hub_login, jobs: 4, ..WarmOptions::default() };
+        self.warm_with(targets, options, time).await
+    }
+
+    pub(crate) async fn warm_with(
+        &self,
+        targets: Vec<WarmTarget>,
+        options: WarmOptions,
+        time: Option<KeepDuration>,
+    ) -> CommandResult<Vec<KeepSummary>> {
         let failures = Failures::default();
         let mut warming = WarmRun::new(self, targets, &options, &failures);
         match time {
@@ -364,7 +374,8 @@ impl Node {
         let way = self.transfers.lock().way;
         request.verify |= way.verifies_exports;
         let tasks = if way.medium == Medium::Pipe { 1 } else { 3 };
-        let bundle = self.artifacts.exporter.export(&self.proxy, &OPERATOR, request).await?.bundle;
+        let PreparedExport { bundle, warnings, .. } =
+            self.artifacts.exporter.export(&self.proxy, &OPERATOR, request).await?;
         let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
         let versions =
             bundle.records().iter().filter_map(|record| Version::named(&record.name())).collect();
@@ -380,7 +391,7 @@ impl Node {
             assert_eq!(offset, bytes.len() as u64, "the pieces of a bundle do not join");
             bytes.extend_from_slice(&piece);
         }
-        Ok(Bundle { bytes: bytes.into(), files, versions })
+        Ok(Bundle { bytes: bytes.into(), files, versions, warnings })
     }
 }
 

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
@@ -30,6 +31,27 @@ const NAMESAKE_COMMIT: &str = "ffffffffffffffffffffffffffffffffffffffff";
 pub(crate) struct Service {
     servers: [Origin; 2],
     state: Arc<Mutex<ServiceState>>,
+}
+
+/// A file or an index that the service sends as it is.
+#[derive(Debug, Clone)]
+pub(crate) struct Document {
+    pub(crate) media_type: &'static str,
+    pub(crate) bytes: Bytes,
+}
+
+impl Document {
+    fn reply(&self, asked: &Asked) -> Reply {
+        let digest = sha256(&self.bytes);
+        let reply =
+            Reply::ranged(asked.field("range"), self.bytes.len(), |part| self.bytes.slice(part))
+                .with(format!("content-type: {}", self.media_type))
+                .with(format!("etag: \"{digest}\""));
+        if asked.target.starts_with("/v2/") {
+            return reply.with(format!("docker-content-digest: sha256:{digest}"));
+        }
+        reply
+    }
 }
 
 /// What the service makes of a download that it holds back.
@@ -132,6 +154,8 @@ pub(crate) struct ServiceState {
     pub(crate) tags: BTreeMap<Repository, u8>,
     pub(crate) withdrawn: BTreeSet<Version>,
     pub(crate) withdrawn_crates: BTreeSet<Crate>,
+    /// The documents that a test has published, by their paths.
+    pub(crate) documents: BTreeMap<String, Document>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
     pub(crate) link_query: &'static str,
     /// Whether the package needs a login.
@@ -205,6 +229,11 @@ impl ServiceState {
         if path.contains(&format!("/{TEAM}")) || matches!(&*asked.method, "PUT" | "POST") {
             self.stranger_requests.push(path.clone());
             return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
+        }
+        if let Some(document) = self.documents.get(&asked.target)
+            && !self.is_down
+        {
+            return document.reply(asked);
         }
         if let Some(path) = path.strip_prefix(CARGO_PATH)
             && !self.is_down
