@@ -24,7 +24,7 @@ pub static PRESETS: [&dyn Preset; 10] = [
     &pypi::preset::PyPi,
     &npm::preset::Npm,
     &crates::preset::Crates,
-    &go::Go,
+    &go::preset::Go,
     &maven::Maven,
     &conda::preset::Conda,
     &apt::Apt,

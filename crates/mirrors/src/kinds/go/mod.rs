@@ -1,0 +1,4 @@
+//! Go's module proxies.
+pub(crate) mod preset;
+#[cfg(test)]
+mod tests;
