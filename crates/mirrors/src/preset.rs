@@ -306,6 +306,12 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// If the origin may relay the document at `path` from a second service, returns its location there. The node asks that service if the
+    /// origin lacks the document or fails, and only if the route allows the host.
+    fn relayed_from(&self, _path: &str) -> Option<UpstreamLocation> {
+        None
+    }
+
     /// Returns the canonical path, if the service has several paths for the same resource. The input has no unnecessary percent-encoding,
     /// and may be a path prefix.
     fn identity(&self, _path: &str) -> Option<String> {

@@ -1,4 +1,5 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
+use super::checksum_database::{self, is_database_path};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::path::percent_decode;
 use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
@@ -73,7 +74,11 @@ impl Preset for Go {
     }
 
     fn is_of_service(&self, path: &str) -> bool {
-        path.starts_with("sumdb/")
+        is_database_path(path)
+    }
+
+    fn relayed_from(&self, path: &str) -> Option<UpstreamLocation> {
+        checksum_database::own_location(path)
     }
 
     fn name_form(&self) -> String {
@@ -81,14 +86,10 @@ impl Preset for Go {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
-        let path = percent_decode(path);
-        if let Some(rest) = path.strip_prefix("sumdb/") {
-            return match rest.split('/').nth(1)? {
-                "tile" if !rest.contains(".p/") => Some(Resource::package()),
-                "tile" | "supported" | "latest" | "lookup" => Some(Resource::index(None)),
-                _ => None,
-            };
+        if is_database_path(path) {
+            return checksum_database::classify(&percent_decode(path));
         }
+        let path = percent_decode(path);
         let Some((_, name)) = path.split_once("/@v/") else {
             return path.ends_with("/@latest").then(|| Resource::index(None));
         };

@@ -7,6 +7,7 @@ use straightway_mirrors::{Origin, Preset};
 
 use super::bypass::BypassHandler;
 use super::hot::MirrorHit;
+use super::relay;
 use super::service::MirrorService;
 use super::substitutes::Substitutes;
 use crate::cache::response::ProxyResponse;
@@ -134,7 +135,32 @@ impl MirrorService {
             }
             self.packages.indexes.add_known_listing(request, &mut located, &ties);
         }
+        if preset.relayed_from(&located.place.path).is_some() {
+            return Box::pin(self.serve_relayed(request, preset, located, source)).await;
+        }
         self.serve_resource(request, preset, located, source).await
+    }
+
+    /// Answers for a document of a second service. The origin comes first, because it may be the only way to that service.
+    async fn serve_relayed(
+        &self,
+        request: &Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        located: LocatedResource,
+        source: StepSource,
+    ) -> MirrorResult {
+        let direct = relay::direct_request(request, preset, &located);
+        let result = self.serve_resource(request, preset, located, source.clone()).await;
+        match direct {
+            Some((direct, located)) if relay::is_unanswered(&result) => {
+                drop(result);
+                let mut response = self.serve_resource(&direct, preset, located, source).await?;
+                // The response also depends on the origin's, which may change.
+                ResponseDependencies::prevent_reuse(&mut response);
+                Ok(response)
+            }
+            _ => result,
+        }
     }
 
     /// Serves an imported file whose path names an upstream host that this mirror does not allow. Such a path comes from the node that

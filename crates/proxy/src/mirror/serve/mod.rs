@@ -8,6 +8,7 @@ mod hot;
 mod own_answers;
 mod presenter;
 mod public_links;
+mod relay;
 mod service;
 mod substitutes;
 

@@ -5,6 +5,7 @@ mod base_urls;
 mod branches;
 mod bucket_indexes;
 mod catalogue;
+mod checksum_database;
 mod codings;
 mod costs;
 mod differential;
