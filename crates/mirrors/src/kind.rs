@@ -18,6 +18,8 @@ pub enum RecordKind {
     Npm,
     /// Crates of cargo.
     Crates,
+    /// Modules of Go.
+    Go,
 }
 
 /// How help and messages show the names that begin with one prefix.
@@ -66,6 +68,7 @@ impl RecordKind {
         PyPi => ("pypi", "PROJECT", "[@VERSION]"),
         Npm => ("npm", "PACKAGE", "[@VERSION]"),
         Crates => ("crates", "NAME", "[@VERSION]"),
+        Go => ("go", "MODULE", "[@VERSION]"),
     }
 
     /// How many kinds every release with records knows.

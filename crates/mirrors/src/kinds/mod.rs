@@ -13,6 +13,7 @@ pub(crate) mod pypi;
 pub(crate) use self::oci::preset::OLLAMA;
 use crate::preset::Family;
 use crate::preset::Preset;
+use crate::preset::plain::PlainRules;
 use crate::record::KindRules;
 use crate::record::RecordKind;
 
@@ -44,6 +45,7 @@ impl RecordKind {
             Self::PyPi => &pypi::preset::PyPi,
             Self::Npm => &npm::preset::Npm,
             Self::Crates => &crates::preset::Crates,
+            Self::Go => &go::preset::Go,
         }
     }
 
@@ -55,6 +57,7 @@ impl RecordKind {
             Self::PyPi => &pypi::record::PypiRules,
             Self::Npm => &npm::record::NpmRules,
             Self::Crates => &crates::record::CrateRules,
+            Self::Go => &PlainRules(&go::preset::Go),
         }
     }
 

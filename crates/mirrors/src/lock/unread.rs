@@ -5,6 +5,7 @@ use crate::preset::locks::text::{content_lines, is_json};
 /// [`unsupported_message`] fills in the names of the formats that are read.
 const GIVE_LOCK_ADVICE: &str = "give FORMATS";
 const MAKE_NPM_LOCK_ADVICE: &str = "make a lock with `npm install --package-lock-only`";
+const GIVE_GO_SUM_ADVICE: &str = "give the go.sum that `go mod tidy` writes";
 const USE_CLIENT_ADVICE: &str = "install once through the node, which then has the files";
 
 /// A detection table with rows of `(markers, format name, advice for the user)`. The first row whose markers all occur in the file wins.
@@ -50,7 +51,13 @@ const LINE_FORMATS: Formats = &[
     (&["GEM", "specs:"], "Bundler's Gemfile.lock", GIVE_LOCK_ADVICE),
     (&["PODS:"], "Podfile.lock", GIVE_LOCK_ADVICE),
     (&["%{"], "Elixir's mix.lock", GIVE_LOCK_ADVICE),
-    (&["module ", "go 1."], "go.mod", USE_CLIENT_ADVICE),
+    (&["module ", "go 1."], "go.mod", GIVE_GO_SUM_ADVICE),
+    (&["## explicit"], "Go's vendor/modules.txt", GIVE_GO_SUM_ADVICE),
+    (
+        &["go 1.", "use "],
+        "go.work",
+        "give go.work.sum, and the go.sum that `go mod tidy` writes in each module",
+    ),
     (&["provider \""], "a lock of Terraform", GIVE_LOCK_ADVICE),
     (&["# This is a Gradle generated file"], "gradle.lockfile", GIVE_LOCK_ADVICE),
 ];
@@ -78,9 +85,7 @@ pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static s
         .next()?;
     let rest = first_line.strip_prefix(key)?;
     let is_kind = crate::kinds::find_preset(key).is_some() || key.eq_ignore_ascii_case("ollama");
-    let name = if first_line.contains(" h1:") {
-        return Some(("go.sum", USE_CLIENT_ADVICE));
-    } else if first_line.starts_with('<') {
+    let name = if first_line.starts_with('<') {
         "HTML or XML"
     } else if first_line == "[" || first_line.starts_with("[{") {
         "a list in JSON"

@@ -61,6 +61,11 @@ pub trait PackageKind: Preset {
         None
     }
 
+    /// Whether `file` only describes its version. Clients read such a file for versions that they do not install, so it is no pull.
+    fn is_metadata(&self, _file: &str) -> bool {
+        false
+    }
+
     /// How clients publish a team's own packages. `None` if the node cannot store any.
     fn uploads(&self) -> Option<&'static dyn UploadReader> {
         None

@@ -126,7 +126,7 @@ fn an_index_gives_the_digest_of_its_file_in_any_pieces_and_a_login_page_gives_no
 
 #[test]
 fn a_kind_that_is_kept_selects_its_file_by_the_version_or_by_default() {
-    for sample in samples_with(|sample| sample.kind().stored_kind().is_some()) {
+    for sample in samples_with(|sample| sample.kind().page_of("a").is_some()) {
         let kind = sample.kind();
         let page = kind.page_of(&sample.subject().repository).unwrap().path;
         assert_eq!(
@@ -157,7 +157,7 @@ fn a_kind_that_is_kept_selects_its_file_by_the_version_or_by_default() {
 
 #[test]
 fn only_its_own_page_withdraws_the_file_of_a_kind_that_is_kept() {
-    for sample in samples_with(|sample| sample.kind().stored_kind().is_some()) {
+    for sample in samples_with(|sample| sample.kind().page_of("a").is_some()) {
         let file = sample.subject().file.unwrap();
         let text = sample.index.unwrap().1;
         for (text, expected) in [

@@ -33,6 +33,8 @@ fn each_path_of_a_repository_has_it_as_its_subject() {
         ("crates", "3/a/abc", Some("abc - -")),
         ("crates", "config.json", None),
         ("go", "a.b/%21c/@v/v1.0.0.zip", Some("a.b/C v1.0.0 v1.0.0.zip")),
+        ("go", "a.b/c/@v/v1.0.0-!r.mod", Some("a.b/c v1.0.0-R v1.0.0-!r.mod")),
+        ("go", "a.b/c/@v/main.info", Some("a.b/c main -")),
         ("go", "a.b/c/@latest", Some("a.b/c - -")),
         ("maven", "a/b/c/1.0/c-1.0.jar", Some("a.b:c 1.0 c-1.0.jar")),
         ("maven", "a/b/c/1.0/c-1.0.jar.sha1", Some("a.b:c 1.0 -")),

@@ -244,6 +244,7 @@ fn key_substring_of(name: &ArtifactName) -> &str {
 
 fn may_contain_word(key: &str, word: &str) -> bool {
     word.is_empty()
-        || key.contains('%')
+        // An escape, such as `%41` or `!a` for `A`, may split the word.
+        || key.contains(['%', '!'])
         || key.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }

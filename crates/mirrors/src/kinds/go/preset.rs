@@ -1,8 +1,15 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
 use super::checksum_database::{self, is_database_path};
+use super::lock;
+use super::paths::unescape;
+use super::versions::{is_canonical, rank};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
+use crate::kind::RecordKind;
 use crate::path::percent_decode;
-use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
+use crate::preset::locks::reader::LockReader;
+use crate::preset::{
+    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, order_by_key,
+};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 
@@ -12,7 +19,27 @@ const MAX_PARENTS: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Go;
 
-impl PackageKind for Go {}
+impl PackageKind for Go {
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::Go)
+    }
+
+    fn locks(&self) -> &'static [LockReader] {
+        &[lock::READER]
+    }
+
+    fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
+        Some(&Self)
+    }
+
+    fn is_metadata(&self, file: &str) -> bool {
+        file.rsplit('.').next() != Some("zip")
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        order_by_key(versions, rank)
+    }
+}
 
 impl Preset for Go {
     fn about(&self) -> &'static PresetInfo {
@@ -50,15 +77,17 @@ impl Preset for Go {
     }
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
-        let path = unescape_module_path(&percent_decode(&location.path));
+        let path = percent_decode(&location.path);
         let parse_latest = || Some((path.strip_suffix("/@latest")?, ""));
         let (module, name) = path.split_once("/@v/").or_else(parse_latest)?;
-        let subject = RequestedArtifact::for_repository(self.repository_named(module)?);
-        Some(match name.rsplit_once('.') {
-            Some((version, "zip")) => subject.with_version(version).with_file(name),
-            Some((version, _)) => subject.with_version(version),
-            None => subject,
-        })
+        let subject = RequestedArtifact::for_repository(self.repository_named(&unescape(module))?);
+        let Some((version, extension)) = name.rsplit_once('.') else { return Some(subject) };
+        let version = unescape(version);
+        let is_file =
+            extension == "zip" || matches!(extension, "mod" | "info") && is_canonical(&version);
+        let subject = subject.with_version(version);
+        // The name stays escaped, because a record finds a file by appending its name to the folder.
+        Some(if is_file { subject.with_file(name) } else { subject })
     }
 
     fn alternatives(&self, path: &str, is_offline: bool) -> Vec<String> {
@@ -101,30 +130,4 @@ impl Preset for Go {
             _ => (name == "list").then(|| Resource::index(None)),
         }
     }
-}
-
-/// Whether `version` is a complete, immutable version such as `v1.2.3-pre`. False for a branch or a prefix such as `v1.2`, which can
-/// resolve to different content over time.
-fn is_canonical(version: &str) -> bool {
-    // Reject leading zeros and any build metadata except `+incompatible`. Go resolves such a tag like a branch, so its content can change.
-    let version = Some(version.strip_suffix("+incompatible").unwrap_or(version));
-    let core = version
-        .filter(|version| !version.contains('+'))
-        .and_then(|version| version.strip_prefix('v')?.split('-').next());
-    let is_number = |text: &str| {
-        matches!(text.as_bytes(), b"0" | [b'1'..=b'9', ..])
-            && text.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    core.is_some_and(|core| core.split('.').count() == 3 && core.split('.').all(is_number))
-}
-
-/// Decodes Go's module path escaping, in which `!a` stands for `A`.
-fn unescape_module_path(path: &str) -> String {
-    let mut parts = path.split('!');
-    let mut unescaped = parts.next().unwrap_or_default().to_owned();
-    for mut chars in parts.map(str::chars) {
-        unescaped.extend(chars.next().map(|first| first.to_ascii_uppercase()));
-        unescaped.push_str(chars.as_str());
-    }
-    unescaped
 }

@@ -144,6 +144,8 @@ impl Pull {
             }
             Family::Package(_) => None,
         };
+        let package_file = preset.family().package().zip(subject.file.as_deref());
+        let is_metadata = package_file.is_some_and(|(kind, file)| kind.is_metadata(file));
         let path_version = subject.version.filter(|_| subject.file.is_some() != is_image)?;
         let version = header_version.unwrap_or(path_version);
         if subject.repository.len() + version.len() > MAX_NAME_BYTES {
@@ -158,7 +160,7 @@ impl Pull {
         Some(Self {
             version: (preset.about().name.into(), subject.repository, version),
             file_hash,
-            begins_download: request.method == Method::GET && starts_at_zero,
+            begins_download: request.method == Method::GET && starts_at_zero && !is_metadata,
             token_name: request.client.token_name.clone(),
         })
     }

@@ -1,1 +1,5 @@
+//! Go's paths, `go.sum`, and the files that travel.
+mod files;
+mod hash;
+mod lock;
 mod preset;
