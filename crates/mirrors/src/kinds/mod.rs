@@ -26,7 +26,7 @@ pub static PRESETS: [&dyn Preset; 10] = [
     &npm::preset::Npm,
     &crates::preset::Crates,
     &go::preset::Go,
-    &maven::Maven,
+    &maven::preset::Maven,
     &conda::preset::Conda,
     &apt::Apt,
 ];

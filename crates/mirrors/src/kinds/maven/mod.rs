@@ -1,0 +1,4 @@
+//! Maven repositories, which Gradle uses too.
+pub(crate) mod preset;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,2 @@
+//! Tests of Maven repositories.
+mod preset;
