@@ -20,6 +20,8 @@ pub enum RecordKind {
     Crates,
     /// Modules of Go.
     Go,
+    /// Artifacts of Maven and Gradle.
+    Maven,
 }
 
 /// How help and messages show the names that begin with one prefix.
@@ -69,6 +71,7 @@ impl RecordKind {
         Npm => ("npm", "PACKAGE", "[@VERSION]"),
         Crates => ("crates", "NAME", "[@VERSION]"),
         Go => ("go", "MODULE", "[@VERSION]"),
+        Maven => ("maven", "GROUP:ARTIFACT", ""),
     }
 
     /// How many kinds every release with records knows.

@@ -46,6 +46,7 @@ impl RecordKind {
             Self::Npm => &npm::preset::Npm,
             Self::Crates => &crates::preset::Crates,
             Self::Go => &go::preset::Go,
+            Self::Maven => &maven::preset::Maven,
         }
     }
 
@@ -58,6 +59,7 @@ impl RecordKind {
             Self::Npm => &npm::record::NpmRules,
             Self::Crates => &crates::record::CrateRules,
             Self::Go => &PlainRules(&go::preset::Go),
+            Self::Maven => &PlainRules(&maven::preset::Maven),
         }
     }
 

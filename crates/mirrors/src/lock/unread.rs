@@ -6,6 +6,8 @@ use crate::preset::locks::text::{content_lines, is_json};
 const GIVE_LOCK_ADVICE: &str = "give FORMATS";
 const MAKE_NPM_LOCK_ADVICE: &str = "make a lock with `npm install --package-lock-only`";
 const GIVE_GO_SUM_ADVICE: &str = "give the go.sum that `go mod tidy` writes";
+const MAKE_SUMS_ADVICE: &str = "build with `mvn -Dmaven.repo.local=EMPTY_FOLDER`, and give the output of `find . -type f -exec sha256sum {} +` in that folder";
+const MAKE_VERIFICATION_ADVICE: &str = "build with `gradle --gradle-user-home EMPTY_FOLDER --write-verification-metadata sha256`, and give gradle/verification-metadata.xml";
 const USE_CLIENT_ADVICE: &str = "install once through the node, which then has the files";
 
 /// A detection table with rows of `(markers, format name, advice for the user)`. The first row whose markers all occur in the file wins.
@@ -59,7 +61,11 @@ const LINE_FORMATS: Formats = &[
         "give go.work.sum, and the go.sum that `go mod tidy` writes in each module",
     ),
     (&["provider \""], "a lock of Terraform", GIVE_LOCK_ADVICE),
-    (&["# This is a Gradle generated file"], "gradle.lockfile", GIVE_LOCK_ADVICE),
+    (&["# This is a Gradle generated file"], "gradle.lockfile", MAKE_VERIFICATION_ADVICE),
+    (&["dependencies {"], "a build script of Gradle", MAKE_VERIFICATION_ADVICE),
+    (&["[libraries]"], "a version catalog of Gradle", MAKE_VERIFICATION_ADVICE),
+    (&["<project"], "a pom.xml", MAKE_SUMS_ADVICE),
+    (&["[INFO] "], "the output of Maven", MAKE_SUMS_ADVICE),
 ];
 
 /// Identifies an unsupported format, and returns its name and advice for the user. The supported lock formats must be ruled out first.

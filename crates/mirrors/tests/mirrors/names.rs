@@ -38,6 +38,7 @@ fn each_path_of_a_repository_has_it_as_its_subject() {
         ("go", "a.b/c/@latest", Some("a.b/c - -")),
         ("maven", "a/b/c/1.0/c-1.0.jar", Some("a.b:c 1.0 c-1.0.jar")),
         ("maven", "a/b/c/1.0/c-1.0.jar.sha1", Some("a.b:c 1.0 -")),
+        ("maven", "a/b/c/1.0/c-1.0.jar.asc", Some("a.b:c 1.0 c-1.0.jar.asc")),
         ("maven", "a/b/c/maven-metadata.xml", None),
         ("conda", "forge/noarch/a-b-1.0-0.conda", Some("forge/a-b 1.0 noarch/a-b-1.0-0.conda")),
         ("apt", "pool/g/g%2b%2b_1.0-1_all.deb", Some("g++ 1.0-1 g++_1.0-1_all.deb")),

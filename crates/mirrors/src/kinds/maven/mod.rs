@@ -1,4 +1,10 @@
 //! Maven repositories, which Gradle uses too.
+mod lock;
+mod metadata;
+mod packaging;
+mod paths;
+mod plan;
 pub(crate) mod preset;
 #[cfg(test)]
 mod tests;
+mod version;

@@ -1,35 +1,82 @@
 //! What the paths of a Maven repository mean.
-use data_encoding::HEXLOWER;
-use http::HeaderMap;
-use ring::digest::{SHA512, digest};
-use sha1::Digest as _;
+use std::collections::BTreeSet;
 
+use http::HeaderMap;
+
+use super::paths::{METADATA, coordinates, is_released, main_file_of, split_checksum};
+use super::{lock, metadata, packaging, plan, version};
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
+use crate::kind::RecordKind;
 use crate::path::{file_name, parent, percent_decode};
-use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, header};
+use crate::preset::locks::reader::LockReader;
+use crate::preset::{
+    AddRows, Family, FetchStep, IndexInputs, OpenStored, PackageKind, PlainFiles, Preset,
+    PresetInfo, ReadDocuments, SelectError, UpstreamLocation, WantedVersion, WrittenDocuments,
+    WrittenIndex, header, order_by_key,
+};
 use crate::releases::{IndexEntry, IndexPath, IndexReader, NewRow, Search, scan_document, text_of};
 use crate::resource::Resource;
-use crate::sha256::Sha256;
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, PathAction};
-
-/// The extensions of checksum and signature files, which have no checksum files of their own.
-const SIDECAR_EXTENSIONS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
-const METADATA: &str = "maven-metadata.xml";
 
 #[derive(Debug)]
 pub(crate) struct Maven;
 
+impl PlainFiles for Maven {
+    fn plan(
+        &self,
+        wanted: &WantedVersion<'_>,
+        documents: &ReadDocuments,
+    ) -> Result<FetchStep, SelectError> {
+        plan::plan(wanted, documents)
+    }
+
+    fn find_rows(
+        &self,
+        paths: &BTreeSet<String>,
+        _stored: &BTreeSet<String>,
+        open: &mut OpenStored<'_>,
+    ) -> AddRows {
+        packaging::find_rows(paths, open)
+    }
+
+    fn written_index(&self, path: &str) -> Option<WrittenIndex> {
+        metadata::index_of(path)
+    }
+
+    fn write(&self, index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
+        metadata::write(index, inputs)
+    }
+}
+
 impl PackageKind for Maven {
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::Maven)
+    }
+
+    fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
+        Some(&Self)
+    }
+
+    fn is_metadata(&self, file: &str) -> bool {
+        main_file_of(file).is_some()
+    }
+
+    fn locks(&self) -> &'static [LockReader] {
+        lock::READERS
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        order_by_key(versions, |text| {
+            let key = version::VersionKey::of(text);
+            (key.is_release(), key)
+        })
+    }
+
     fn index_paths(&self, path: &str) -> Vec<IndexPath> {
         // Look up `.sha1` files only for releases. If a file can change, its checksum file may describe a different version.
-        if !is_released(path)
-            || path
-                .rsplit('.')
-                .next()
-                .is_some_and(|extension| SIDECAR_EXTENSIONS.contains(&extension))
-        {
+        if !is_released(path) || main_file_of(path).is_some() {
             return Vec::new();
         }
         vec![IndexPath { path: format!("{path}.sha1"), resource: Resource::package() }]
@@ -90,12 +137,11 @@ impl Preset for Maven {
         let (folder, version) =
             folder.rsplit_once('/').filter(|(_, version)| !version.is_empty())?;
         let subject = RequestedArtifact::for_repository(coordinates(folder)?).with_version(version);
-        let (_, extension) = name.rsplit_once('.')?;
-        Some(if SIDECAR_EXTENSIONS.contains(&extension) {
-            subject
-        } else {
-            subject.with_file(name)
-        })
+        if !name.contains('.') {
+            return None;
+        }
+        // A signature counts as a file, because the node cannot compute it from another one.
+        Some(if split_checksum(name).is_some() { subject } else { subject.with_file(name) })
     }
 
     fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
@@ -143,12 +189,10 @@ impl Preset for Maven {
         if is_released(path) {
             return None;
         }
-        let Some((main_file, extension)) =
-            path.rsplit_once('.').filter(|(_, extension)| SIDECAR_EXTENSIONS.contains(extension))
-        else {
+        let Some(main_file) = main_file_of(path) else {
             return Some(IndexRelations::index(path));
         };
-        let is_computed = file_name(main_file) == METADATA && extension != "asc";
+        let is_computed = file_name(main_file) == METADATA && split_checksum(path).is_some();
         Some(IndexRelations {
             duty: is_computed.then_some(PathAction::ComputeChecksum),
             ..IndexRelations::file(main_file)
@@ -156,13 +200,7 @@ impl Preset for Maven {
     }
 
     fn checksum(&self, path: &str, index: &[u8]) -> Option<String> {
-        Some(match path.rsplit('.').next()? {
-            "md5" => HEXLOWER.encode(&md5::Md5::digest(index)),
-            "sha1" => HEXLOWER.encode(&sha1::Sha1::digest(index)),
-            "sha256" => HEXLOWER.encode(&Sha256::digest(index)),
-            "sha512" => HEXLOWER.encode(digest(&SHA512, index).as_ref()),
-            _ => return None,
-        })
+        split_checksum(path).map(|(_, algorithm)| algorithm.hex_of(index))
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
@@ -190,24 +228,4 @@ impl Preset for Maven {
 /// Tries every word, because a `.sha1` file may have the file name before or after the digest.
 fn parse_sha1_file(text: &str) -> Option<Digest> {
     text.split_whitespace().find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word))
-}
-
-/// Whether `path` is a file of a fixed release (`GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`). False for snapshots and for aliases such as
-/// `[RELEASE]`.
-fn is_released(path: &str) -> bool {
-    let path = percent_decode(path).to_ascii_lowercase();
-    let mut segments = path.rsplit('/');
-    let (Some(name), Some(version)) = (segments.next(), segments.next()) else { return false };
-    !matches!(version, "" | "latest" | "release")
-        && !version.ends_with("snapshot")
-        && !version.contains('[')
-        && !name.starts_with("maven-metadata")
-        && name.contains(&format!("-{version}"))
-}
-
-/// Converts an artifact's folder to Maven coordinates, such as `org/example/lib` to `org.example:lib`.
-fn coordinates(folder: &str) -> Option<String> {
-    let (group, artifact) =
-        folder.rsplit_once('/').filter(|_| !folder.split('/').any(str::is_empty))?;
-    Some(format!("{}:{artifact}", group.replace('/', ".")))
 }

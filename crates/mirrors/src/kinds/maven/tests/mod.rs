@@ -1,2 +1,4 @@
 //! Tests of Maven repositories.
+mod locks;
 mod preset;
+mod written;

@@ -1,0 +1,52 @@
+//! The layout of a repository: `GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`, with checksum files beside each file.
+use crate::checksum::ChecksumAlgorithm;
+use crate::path::percent_decode;
+
+/// The name of the list of an artifact's versions.
+pub(super) const METADATA: &str = "maven-metadata.xml";
+
+/// Splits the path of a checksum file into the path of the file that it describes, and its algorithm.
+pub(super) fn split_checksum(path: &str) -> Option<(&str, ChecksumAlgorithm)> {
+    let (main_file, extension) = path.rsplit_once('.')?;
+    let mut known = ChecksumAlgorithm::EXTENSIONS.into_iter();
+    known.find(|(_, other)| *other == extension).map(|(algorithm, _)| (main_file, algorithm))
+}
+
+/// If `path` is a checksum or a signature, returns the path of the file that it describes.
+pub(super) fn main_file_of(path: &str) -> Option<&str> {
+    split_checksum(path).map(|(main_file, _)| main_file).or_else(|| path.strip_suffix(".asc"))
+}
+
+/// The part of a path after its last dot.
+pub(super) fn extension_of(path: &str) -> &str {
+    path.rsplit('.').next().unwrap_or(path)
+}
+
+/// Whether the file at `path` only describes a version, as its POM does.
+pub(super) fn is_description(path: &str) -> bool {
+    matches!(extension_of(path), "pom" | "module" | "asc")
+}
+
+pub(super) fn is_snapshot(version: &str) -> bool {
+    version.to_ascii_lowercase().ends_with("snapshot")
+}
+
+/// Whether `path` is a file of a fixed release (`GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`). False for snapshots and for aliases such as
+/// `[RELEASE]`.
+pub(super) fn is_released(path: &str) -> bool {
+    let path = percent_decode(path).to_ascii_lowercase();
+    let mut segments = path.rsplit('/');
+    let (Some(name), Some(version)) = (segments.next(), segments.next()) else { return false };
+    !matches!(version, "" | "latest" | "release")
+        && !is_snapshot(version)
+        && !version.contains('[')
+        && !name.starts_with("maven-metadata")
+        && name.contains(&format!("-{version}"))
+}
+
+/// Converts an artifact's folder to Maven coordinates, such as `org/example/lib` to `org.example:lib`.
+pub(super) fn coordinates(folder: &str) -> Option<String> {
+    let (group, artifact) =
+        folder.rsplit_once('/').filter(|_| !folder.split('/').any(str::is_empty))?;
+    Some(format!("{}:{artifact}", group.replace('/', ".")))
+}
