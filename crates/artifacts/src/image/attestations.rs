@@ -6,17 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use straightway_mirrors::{ImageDescriptor, ImageManifest};
 
-use crate::stored::Artifact;
-
-/// A manifest that an image index lists as the attestation of one of its platforms.
-#[derive(Debug, Clone)]
-pub(crate) struct Attestation {
-    platform: String,
-    /// The digests of the platform's own configuration and layers.
-    platform_blobs: Vec<String>,
-    /// The digests of the attestation's blobs, or `None` if its manifest is not stored.
-    blobs: Option<Vec<String>>,
-}
+use crate::stored::{Artifact, Attestation};
 
 /// Lists the attestations among the `parts` of an index, for the platforms whose manifests are stored.
 pub(super) fn list<'m>(

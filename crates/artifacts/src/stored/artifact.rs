@@ -11,7 +11,6 @@ use straightway_proxy::probe::{PullStats, StoredKey};
 use straightway_proxy::route::Route;
 
 use crate::fault::KeepFault;
-use crate::image::attestations::Attestation;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
 pub(crate) const MIN_COMMIT_DIGITS: usize = 7;
@@ -100,6 +99,17 @@ pub struct Attachment {
     pub is_complete: bool,
     /// The digests of the attachment's configuration and layers.
     pub(crate) files: Vec<String>,
+}
+
+/// A manifest that an image index lists as the attestation of one of its platforms.
+#[derive(Debug, Clone)]
+pub(crate) struct Attestation {
+    /// The platform, such as `linux/amd64`.
+    pub(crate) platform: String,
+    /// The digests of the platform's own configuration and layers.
+    pub(crate) platform_blobs: Vec<String>,
+    /// The digests of the attestation's blobs, or `None` if its manifest is not stored.
+    pub(crate) blobs: Option<Vec<String>>,
 }
 
 /// A file of an artifact.

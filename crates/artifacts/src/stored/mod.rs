@@ -20,6 +20,7 @@ pub(crate) mod repository;
 pub(crate) mod source_file;
 pub(crate) mod tags;
 
+pub(crate) use artifact::Attestation;
 pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, Attachment, MissingReason};
 pub use caches::MissingMember;
 pub use kept::{Holdings, KeptResponse, KeptVersion};
