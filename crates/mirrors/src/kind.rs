@@ -22,6 +22,8 @@ pub enum RecordKind {
     Go,
     /// Artifacts of Maven and Gradle.
     Maven,
+    /// Packages of Debian and its derivatives.
+    Apt,
 }
 
 /// How help and messages show the names that begin with one prefix.
@@ -72,6 +74,7 @@ impl RecordKind {
         Crates => ("crates", "NAME", "[@VERSION]"),
         Go => ("go", "MODULE", "[@VERSION]"),
         Maven => ("maven", "GROUP:ARTIFACT", ""),
+        Apt => ("apt", "PACKAGE", ""),
     }
 
     /// How many kinds every release with records knows.

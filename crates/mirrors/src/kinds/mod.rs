@@ -10,6 +10,7 @@ pub(crate) mod npm;
 pub(crate) mod oci;
 pub(crate) mod pypi;
 
+pub(crate) use self::apt::ADVICE as APT_ADVICE;
 pub(crate) use self::oci::preset::OLLAMA;
 use crate::preset::Family;
 use crate::preset::Preset;
@@ -28,7 +29,7 @@ pub static PRESETS: [&dyn Preset; 10] = [
     &go::preset::Go,
     &maven::preset::Maven,
     &conda::preset::Conda,
-    &apt::Apt,
+    &apt::preset::Apt,
 ];
 
 /// Finds a preset by name, ignoring case.
@@ -47,6 +48,7 @@ impl RecordKind {
             Self::Crates => &crates::preset::Crates,
             Self::Go => &go::preset::Go,
             Self::Maven => &maven::preset::Maven,
+            Self::Apt => &apt::preset::Apt,
         }
     }
 
@@ -60,6 +62,7 @@ impl RecordKind {
             Self::Crates => &crates::record::CrateRules,
             Self::Go => &PlainRules(&go::preset::Go),
             Self::Maven => &PlainRules(&maven::preset::Maven),
+            Self::Apt => &PlainRules(&apt::preset::Apt),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Names the format of a file that no reader takes, and says what to do instead.
 
+use crate::kinds::APT_ADVICE;
 use crate::preset::locks::text::{content_lines, is_json};
 
 /// [`unsupported_message`] fills in the names of the formats that are read.
@@ -51,6 +52,12 @@ const LINE_FORMATS: Formats = &[
     (&["@EXPLICIT"], "a list of conda packages", USE_CLIENT_ADVICE),
     (&["# $ conda create", "# platform:"], "a list of conda packages", USE_CLIENT_ADVICE),
     (&["GEM", "specs:"], "Bundler's Gemfile.lock", GIVE_LOCK_ADVICE),
+    (&["deb http"], "apt's sources.list", APT_ADVICE),
+    (&["deb ["], "apt's sources.list", APT_ADVICE),
+    (&["Types:", "URIs:"], "a file of apt's sources", APT_ADVICE),
+    (&["Package:", "Architecture:"], "dpkg's status or a list of an archive", APT_ADVICE),
+    (&["Desired=Unknown/"], "the output of `dpkg -l`", APT_ADVICE),
+    (&["Reading package lists"], "output of apt without URLs", APT_ADVICE),
     (&["PODS:"], "Podfile.lock", GIVE_LOCK_ADVICE),
     (&["%{"], "Elixir's mix.lock", GIVE_LOCK_ADVICE),
     (&["module ", "go 1."], "go.mod", GIVE_GO_SUM_ADVICE),

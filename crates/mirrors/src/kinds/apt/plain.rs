@@ -1,0 +1,42 @@
+//! How the packages of an archive travel: the rows that a keep takes, and the indexes that an offline node writes.
+use std::collections::BTreeSet;
+
+use super::paths::{is_list, is_release, list_folder, suite_folder};
+use super::preset::Apt;
+use super::search::Findings;
+use super::write::write;
+use crate::path::{file_name, parent, percent_decode};
+use crate::preset::{AddRows, IndexInputs, OpenStored, PlainFiles, WrittenDocuments, WrittenIndex};
+use crate::record::encoded_path;
+
+impl PlainFiles for Apt {
+    fn has_rows(&self) -> bool {
+        true
+    }
+
+    fn is_shared_index(&self, path: &str) -> bool {
+        suite_folder(path).or_else(|| list_folder(path)).is_some()
+    }
+
+    fn find_rows(
+        &self,
+        paths: &BTreeSet<String>,
+        stored: &BTreeSet<String>,
+        open: &mut OpenStored<'_>,
+    ) -> AddRows {
+        let findings = Findings::search(paths, stored, open);
+        Box::new(move |record| findings.add_to(record))
+    }
+
+    /// Each folder is an index of its own, because the path of a list does not tell where its suite ends and its component begins.
+    fn written_index(&self, path: &str) -> Option<WrittenIndex> {
+        let name = file_name(path);
+        let folder = encoded_path(&percent_decode(parent(path)));
+        (is_release(name) || name == "Release.gpg" || is_list(name))
+            .then_some(WrittenIndex { folder, package: None })
+    }
+
+    fn write(&self, index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
+        write(&percent_decode(&index.folder), inputs)
+    }
+}

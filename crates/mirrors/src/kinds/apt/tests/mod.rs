@@ -1,0 +1,3 @@
+mod indexes;
+mod lock;
+mod preset;
