@@ -22,6 +22,11 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether any repository may have records. Does not wait.
     fn has_records(&self) -> bool;
 
+    /// When a command last added or removed a version, in Unix milliseconds. Does not wait.
+    fn last_change_ms(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether any own version may exist. Lock-free, because every request of a mirror calls it.
     fn may_have_own_names(&self) -> bool;
 
@@ -47,7 +52,8 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether the response `key`, or one whose key begins with `key#`, belongs to an own version. Does not wait.
     fn has_own_file_at(&self, key: &str) -> bool;
 
-    /// Returns the recorded versions of the repository `name`, across all mirrors of its service type (such as all PyPI mirrors).
+    /// Returns the recorded versions of the repository `name`, across all mirrors of its service type (such as all PyPI mirrors). The
+    /// beginning of a name stands for all repositories that it selects.
     fn records<'a>(
         &'a self,
         name: &'a ArtifactName,

@@ -16,6 +16,7 @@ use super::readers::note_stored;
 use crate::image::layout::add_image;
 use crate::keep::StoredFiles;
 use crate::package::pages::{read_excerpt, read_if_all_anonymous};
+use crate::package::rows::FoundRows;
 use crate::stored::pieces::PieceWriter;
 use crate::stored::reader::StoredReader;
 use crate::stored::source_file::{BlobSources, FileReading, SourceFile};
@@ -31,6 +32,7 @@ pub(super) const MAX_OPEN_FILES: usize = 8;
 /// Reads stored files and metadata documents, regardless of whose credentials fetched them.
 pub(crate) struct ArtifactReader {
     stored: StoredReader,
+    rows: FoundRows,
     /// Whether verified files are hashed too.
     pub(super) hashes_all: bool,
     pub(super) hashed_bytes: AtomicU64,
@@ -44,7 +46,13 @@ pub(crate) struct DescribedArtifact {
 
 impl ArtifactReader {
     pub(crate) fn new(stored: StoredReader) -> Self {
-        Self { stored, hashes_all: false, hashed_bytes: AtomicU64::new(0) }
+        let rows = FoundRows::default();
+        Self { stored, rows, hashes_all: false, hashed_bytes: AtomicU64::new(0) }
+    }
+
+    /// Like [`Self::new`], with rows that replace those of the earlier records.
+    pub(crate) fn with_rows(stored: StoredReader, rows: FoundRows) -> Self {
+        Self { rows, ..Self::new(stored) }
     }
 
     /// Builds the records that describe a stored version. For an image, these are the same records that importing the image would produce.
@@ -144,10 +152,11 @@ impl ArtifactReader {
             sources.extend(recorded_file.blob.clone().zip(source));
             files.push((file.path.clone(), recorded_file));
         }
-        let pages = self.read_pages(site, artifact).await?;
+        let has_pages = record.kind.family().plain_files().is_none();
+        let pages = if has_pages { self.read_pages(site, artifact).await? } else { Vec::new() };
         let earlier_records = artifact.records.clone();
         let withdrawn_files = artifact.withdrawn_files.clone();
-        spawn_blocking(move || {
+        let describe = move || {
             let stored_names: BTreeSet<_> = if withdrawn_files.is_empty() {
                 BTreeSet::new()
             } else {
@@ -162,10 +171,13 @@ impl ArtifactReader {
                 file.is_withdrawn = withdrawn_files.contains(&file.name)
                     || is_renamed && !withdrawn_files.is_empty();
             }
-            (records, sources)
-        })
-        .await
-        .map_err(|_| TransferError::Interrupted)
+            records
+        };
+        let mut records = spawn_blocking(describe).await.map_err(|_| TransferError::Interrupted)?;
+        for record in &mut records {
+            self.rows.add_to(artifact, record);
+        }
+        Ok((records, sources))
     }
 
     /// Reads the stored variants of a version's metadata: index pages, file lists and descriptions.

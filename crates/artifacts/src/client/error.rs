@@ -3,6 +3,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use http::StatusCode;
+use straightway_mirrors::SelectError;
 use thiserror::Error;
 
 /// An error of the `warm` command. Paths in errors omit the query, which may contain a signature.
@@ -63,6 +64,17 @@ pub enum WarmError {
 impl WarmError {
     pub(crate) fn unusable(path: &str, why: impl Into<String>) -> Self {
         Self::Unusable { path: display_path(path), why: why.into() }
+    }
+
+    /// Reports why the index at `path` yields no files.
+    pub(crate) fn from_selection(path: &str, error: SelectError) -> Self {
+        match error {
+            SelectError::NotJson => {
+                Self::unusable(path, "is not the expected JSON; has the node a mirror there?")
+            }
+            SelectError::NotInIndex(message) => Self::NotInIndex(message),
+            SelectError::Unusable { subject, reason } => Self::unusable(&subject, reason),
+        }
     }
 
     /// Whether the upstream service reports the resource as missing or inaccessible (401, 403 or 404).

@@ -1,12 +1,12 @@
 //! [`IndexPlan`]: chooses the indexes in which `warm` looks for a package, from the node's answers about the URLs in the locks.
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use http::Uri;
 use parking_lot::Mutex;
 use straightway_mirrors::lock::{IndexLocation, LockedPackage, describe_index};
-use straightway_mirrors::{ArtifactName, Preset};
+use straightway_mirrors::{ArtifactName, Preset, UpstreamService};
 
 use super::error::WarmError;
 use super::requests::WarmClient;
@@ -21,6 +21,10 @@ pub(crate) struct IndexPlan {
     named_folders: Vec<String>,
     /// By the name of the kind and by URL.
     locations: HashMap<(&'static str, String), IndexLocation>,
+    /// The paths of the routes that serve the indexes.
+    route_paths: BTreeSet<String>,
+    /// The shared indexes that a target has begun to fetch, each by the path of its first form.
+    claimed_indexes: Mutex<HashSet<String>>,
     /// By the lock's URL, and by whether the packages have hashes.
     substitutions: Mutex<BTreeMap<(String, bool), Substitution>>,
 }
@@ -69,6 +73,7 @@ impl IndexPlan {
                     && location.is_mirror
                     && !location.is_guess
                 {
+                    plan.route_paths.extend(location.route_path);
                     plan.named_registries.entry(name).or_default().push(path.clone());
                     continue 'paths;
                 }
@@ -78,12 +83,14 @@ impl IndexPlan {
         for package in packages {
             let kind = package.name.kind;
             let mirror_path = mirror_paths.get(kind.about().name).map_or("/", String::as_str);
-            for url in package.indexes.iter().filter(|url| !url.is_empty()) {
+            let shared_urls = package.shared_indexes.iter().map(|index| &index.url);
+            for url in package.indexes.iter().chain(shared_urls).filter(|url| !url.is_empty()) {
                 let key = (kind.about().name, url.clone());
                 if let Entry::Vacant(entry) = plan.locations.entry(key) {
                     let has_alternative = !named_paths.is_empty();
                     let location =
                         locate(requests, kind, mirror_path, url, has_alternative).await?;
+                    plan.route_paths.extend(location.route_path.clone());
                     entry.insert(location);
                 }
             }
@@ -111,6 +118,9 @@ impl IndexPlan {
             choice.add(named_paths.is_empty().then(|| Candidate::new(&main_path, None)));
             return choice;
         };
+        if kind.family().plain_files().is_some() {
+            return self.choose_folders(package, named_paths, &main_path);
+        }
         // Each `--index` can stand for one unknown index.
         let mut spare_count = named_paths.len();
         let mut first_unknown = None;
@@ -159,6 +169,64 @@ impl IndexPlan {
             choice.add([Candidate::new(&main_path, first_unknown)]);
         }
         choice
+    }
+
+    /// Chooses the folders for a package of plain files, whose lock names at most one.
+    fn choose_folders<'a>(
+        &self,
+        package: &'a LockedPackage,
+        named_paths: &[String],
+        main_path: &str,
+    ) -> IndexChoice<'a> {
+        let kind = package.name.kind;
+        let url = package.indexes.first().map_or("", String::as_str);
+        let mut choice = IndexChoice::default();
+        if let Some(path) = self.known_path(kind, url) {
+            choice.add([Candidate::new(path, None)]);
+            return choice;
+        }
+        // The origin of a mirror may include the first folders of the lock's URL.
+        let url_path = url.splitn(4, '/').nth(3).unwrap_or_default();
+        let tails = url_path.match_indices('/').map(|(end, _)| &url_path[end + 1..]);
+        let tails: Vec<_> = [url_path].into_iter().chain(tails).collect();
+        let below = |path: &str, stands_for| -> Vec<_> {
+            tails
+                .iter()
+                .map(|tail| Candidate { path: format!("{path}{tail}"), stands_for })
+                .collect()
+        };
+        choice.add(named_paths.iter().flat_map(|path| below(path, None)));
+        let location = self.locations.get(&(kind.about().name, url.to_owned()));
+        let is_public_service = matches!(kind.about().service,
+            UpstreamService::Public { origin, .. } if url.trim_end_matches('/') == origin);
+        match location {
+            Some(location) if !is_public_service => {
+                choice.add(location.path.iter().map(|path| Candidate::new(path, Some(url))));
+                if package.has_hashes() || !location.offline_paths.is_empty() {
+                    choice.add(below(main_path, Some(url)));
+                }
+                choice.ends_at = choice.candidates.is_empty().then_some(url);
+            }
+            _ => choice.add(below(main_path, None)),
+        }
+        choice
+    }
+
+    /// The path at the node of the index at `url`, if the node is sure of it.
+    pub(crate) fn known_path(&self, kind: &dyn Preset, url: &str) -> Option<&str> {
+        let location = self.locations.get(&(kind.about().name, url.to_owned()))?;
+        if location.is_guess { None } else { location.path.as_deref() }
+    }
+
+    /// Strips the path of its route from the `path` of a file in one of the indexes. `main_path` is that of the main mirror.
+    pub(crate) fn path_in_mirror<'p>(&self, path: &'p str, main_path: &str) -> Option<&'p str> {
+        let route_paths = self.route_paths.iter().map(String::as_str).chain([main_path]);
+        route_paths.filter_map(|route_path| path.strip_prefix(route_path)).min_by_key(|it| it.len())
+    }
+
+    /// Whether the caller is the first that needs the shared index at `path`, and so has to fetch it.
+    pub(crate) fn claim(&self, path: String) -> bool {
+        self.claimed_indexes.lock().insert(path)
     }
 
     /// Notes that the search for `package` has ended at `candidate`.

@@ -3,8 +3,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Uri};
 use serde::de::DeserializeOwned;
-use straightway_mirrors::Digest;
-use straightway_mirrors::lock::WheelGap;
+use straightway_mirrors::lock::{LockHash, WheelGap};
 
 use super::error::WarmError;
 use super::indexes::IndexPlan;
@@ -30,7 +29,7 @@ pub struct WarmOptions {
     pub skips_carry_over: bool,
     /// Overrides the Hugging Face mirror path that the node reports. Ends with a slash.
     pub huggingface_path: Option<String>,
-    /// Paths of Python indexes and npm registries on the node, each with a trailing slash. Packages from a lock file use them in addition to
+    /// Paths of indexes, registries and repositories on the node, each with a trailing slash. Packages from a lock file use them in addition to
     /// the default index, and in place of an unknown one. Other packages use them instead of the default index.
     pub indexes: Vec<String>,
     /// The `Authorization` header for requests for models.
@@ -56,8 +55,10 @@ pub(crate) struct WantedResponse {
     pub(crate) config_file_name: Option<String>,
     /// The file's digest as `sha256:HEX` or `xet:HEX`. Set only if the node stores the file once for all its paths.
     pub(crate) digest: Option<String>,
-    /// The digests that the lock file allows for this file. Empty if any content is accepted.
-    pub(crate) allowed_digests: Vec<Digest>,
+    /// The hashes that the lock file allows for this file. Empty if any content is accepted.
+    pub(crate) allowed_hashes: Vec<LockHash>,
+    /// Whether the node needs the response only until it has made the records, so that a keep leaves it out.
+    pub(crate) is_only_for_records: bool,
     /// The results of fetching the request and its `alias`. Empty until both responses have been received.
     pub(crate) receipts: Vec<ResponseSummary>,
 }
@@ -99,7 +100,8 @@ impl WantedResponse {
             len,
             config_file_name: None,
             digest: None,
-            allowed_digests: Vec::new(),
+            allowed_hashes: Vec::new(),
+            is_only_for_records: false,
             receipts: Vec::new(),
         }
     }

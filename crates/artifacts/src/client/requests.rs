@@ -68,6 +68,8 @@ pub(crate) struct ResponseSummary {
     pub(crate) outcome: CacheOutcome,
     /// The length of the body that was received.
     pub(crate) body_len: u64,
+    /// Whether the node has answered in place of its service.
+    pub(crate) is_substitute: bool,
     etag: Option<String>,
 }
 
@@ -127,6 +129,10 @@ impl OpenResponse {
         header_str(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
     }
 
+    pub(crate) fn header(&self, name: http::HeaderName) -> Option<&str> {
+        header_str(self.reply.headers(), name)
+    }
+
     /// The service's failure, if the node has answered in its place.
     pub(crate) fn hidden_failure(&self) -> Option<WarmError> {
         let (status, wait_secs) =
@@ -156,7 +162,10 @@ impl OpenResponse {
         let is_substitute = parse_reason(&head.headers) == Some(Reason::OriginError);
         let etag =
             if is_substitute { None } else { header_str(&head.headers, ETAG).map(Into::into) };
-        Ok((ResponseSummary { request: self.request, outcome, body_len, etag }, head.headers))
+        Ok((
+            ResponseSummary { request: self.request, outcome, body_len, is_substitute, etag },
+            head.headers,
+        ))
     }
 }
 

@@ -21,6 +21,7 @@ use crate::error::KeepError;
 use crate::image::attestations;
 use crate::keep::{KeepStatus, Keeps};
 use crate::ledger::{LOST_LEDGER_ADVICE, SiteLedger};
+use crate::package::rows::unlisted_warning;
 use crate::search::{Finder, no_match_text};
 use crate::stored::reader::StoredReader;
 use crate::stored::{Artifact, MissingMember};
@@ -134,12 +135,17 @@ impl Exporter {
             let artifacts =
                 self.with_withdrawals(self.finder.with_aliases(artifacts).await).await?;
             let content_warnings = content_warnings(&artifacts);
-            let mut builder =
-                ExportBuilder::new(ArtifactReader::new(reader), earlier_files, request.verify);
+            let unrecorded: Vec<_> =
+                artifacts.iter().filter(|it| has_unrecorded_file(it)).collect();
+            let rows = Box::pin(self.finder.find_rows(&reader, &unrecorded)).await?;
+            let reader = ArtifactReader::with_rows(reader, rows);
+            let mut builder = ExportBuilder::new(reader, earlier_files, request.verify);
             let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
             omitted_names.extend(failures.keys().cloned());
             let bundle = builder.finish().await?;
-            let lock_warnings = locked::verify(&request.locked, &omitted_names, bundle.records())?;
+            let mut lock_warnings =
+                locked::verify(&request.locked, &omitted_names, bundle.records())?;
+            lock_warnings.extend(unlisted_warning(bundle.records()));
             let failures = failures.into_values().collect();
             let warnings =
                 [failures, warnings, dependency_warnings, lock_warnings, content_warnings].concat();
@@ -344,6 +350,12 @@ fn content_warnings(artifacts: &[Artifact]) -> Vec<String> {
     let unattested: BTreeSet<_> =
         artifacts.iter().filter_map(attestations::export_warning).collect();
     artifacts.iter().filter_map(unwanted_warning).chain(unattested).collect()
+}
+
+fn has_unrecorded_file(artifact: &Artifact) -> bool {
+    let recorded = artifact.records.iter().flat_map(|record| &record.files);
+    let recorded_names: BTreeSet<_> = recorded.map(|file| &file.name).collect();
+    artifact.files.iter().any(|file| !recorded_names.contains(&file.name))
 }
 
 /// Warns of a denied or withdrawn version. The bundle has it anyway, because it may be the only backup.

@@ -1,5 +1,5 @@
 //! Handles `POST /api/keeps`, which protects files from eviction. This request is also the last step of `warm --keep`.
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -14,7 +14,7 @@ use straightway_proxy::redacted;
 use straightway_proxy::transfer::BundleOperator;
 
 use super::commit::{KeepCommitter, TagSource};
-use super::records::{LedgerAdditions, RecordWriter};
+use super::records::{LedgerAdditions, RecordWithRoute, RecordWriter};
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, WantedKeep};
 use crate::keep::{
@@ -22,6 +22,8 @@ use crate::keep::{
     versions_of,
 };
 use crate::ledger::{Requester, SiteLedger, run_detached};
+use crate::package::rows::unlisted_warning;
+use crate::package::versions::recorded_tag;
 use crate::proxy_slot::ProxySlot;
 
 /// Keeps files that are already stored.
@@ -138,7 +140,12 @@ impl KeepMaker {
                 return Err(KeepError::file_is_gone(missing_file.host_and_path().1));
             }
             let (additions, keys_with_bodies) = lease
-                .renew_during(Box::pin(self.additions_for(&operator, holds, resolved_paths)))
+                .renew_during(Box::pin(self.additions_for(
+                    &operator,
+                    holds,
+                    resolved_paths,
+                    &mut warnings,
+                )))
                 .await;
             if let Some(version) = removed_version(&self.ledger.read(), lease.id, &additions) {
                 return Err(KeepError::Conflict(format!(
@@ -168,6 +175,7 @@ impl KeepMaker {
         operator: &BundleOperator,
         holds: Vec<NewHold>,
         resolved_paths: Vec<ResolvedPaths>,
+        warnings: &mut Vec<String>,
     ) -> (LedgerAdditions, BTreeSet<Text>) {
         let mut additions = LedgerAdditions::default();
         // No stored response says who may read an import, so a record that is built from one must not outlast its removal.
@@ -179,10 +187,12 @@ impl KeepMaker {
         }
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
         let stems = resolved_paths.iter().flat_map(|paths| paths.files.keys()).collect();
-        let records = self.records.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
+        let mut records = self.records.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
             Vec::new()
         });
+        add_typed_tags(&holds, &mut records);
+        warnings.extend(unlisted_warning(records.iter().map(|(_, record)| record)));
         let mut keys_with_bodies = BTreeSet::new();
         for (hold, paths) in holds.into_iter().zip(resolved_paths) {
             let paths_item = ItemId::Paths(hold.name.clone());
@@ -207,6 +217,26 @@ impl KeepMaker {
             additions.add_record(&self.ledger.read(), &route, record, RecordReason::Kept);
         }
         (additions, keys_with_bodies)
+    }
+}
+
+/// Gives its [recorded tag](recorded_tag) to each version that was kept by that tag.
+fn add_typed_tags(holds: &[NewHold], records: &mut [RecordWithRoute]) {
+    let mut tags = HashMap::new();
+    for hold in holds {
+        for typed in hold.typed_names.iter().filter_map(|it| it.parse::<ArtifactName>().ok()) {
+            if let Some(tag) = recorded_tag(typed.kind)
+                && typed.version.as_deref() == Some(tag)
+            {
+                tags.insert(&*hold.name, tag);
+            }
+        }
+    }
+    for (_, record) in records {
+        // The earlier holder of the tag may be among the records, and must not take it back.
+        if recorded_tag(record.kind.preset()).is_some() {
+            record.tags = tags.get(&*record.name()).map(ToString::to_string).into_iter().collect();
+        }
     }
 }
 

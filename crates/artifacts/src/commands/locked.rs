@@ -1,11 +1,14 @@
 //! Finds the stored files to export for the packages listed in a lock file.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use percent_encoding::percent_decode_str;
 use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
 use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::{ArtifactName, Preset};
 
 use crate::error::KeepError;
-use crate::stored::Artifact;
+use crate::package::versions::recorded_tag;
+use crate::stored::{Artifact, ArtifactFile};
 
 /// Maximum number of packages listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 10;
@@ -25,20 +28,23 @@ pub(super) fn select<'a>(
         stored_artifacts.iter().enumerate().filter(|(_, artifact)| is_described(artifact))
     {
         let version = artifact.revision.as_deref().unwrap_or_default();
+        let tags = artifact.pointers.iter().map(String::as_str);
+        let tags = tags.filter(|tag| recorded_tag(artifact.name.kind) == Some(tag));
         by_name
-            .entry((artifact.name.kind.about().name, &artifact.name.repository))
+            .entry(group_of(artifact.name.kind, &artifact.name.repository))
             .or_default()
-            .push((version, index));
+            .extend([version].into_iter().chain(tags).map(|version| (version, index)));
     }
     let mut needed_files = BTreeMap::<usize, BTreeSet<usize>>::new();
     let mut locks = BTreeMap::<usize, BTreeSet<String>>::new();
     let mut missing_packages = Vec::new();
     let mut substitutions = BTreeMap::<_, BTreeSet<_>>::new();
     for package in packages {
-        let candidates = by_name.get(&(package.name.kind.about().name, &package.name.repository));
-        let candidates = candidates.map_or(&[][..], Vec::as_slice);
+        let candidates = by_name.get(&group_of(package.name.kind, &package.name.repository));
+        let candidates =
+            in_named_folder(package, candidates.map_or(&[], Vec::as_slice), stored_artifacts);
         let mut failure = Some("is not stored".to_owned());
-        let (candidates, replaced_index) = in_named_mirror(package, candidates, stored_artifacts);
+        let (candidates, replaced_index) = in_named_mirror(package, &candidates, stored_artifacts);
         for version in package.versions_among(candidates.iter().map(|(version, _)| *version)) {
             for (_, index) in
                 candidates.iter().filter(|(stored_version, _)| *stored_version == version)
@@ -79,6 +85,55 @@ pub(super) fn select<'a>(
         artifact
     });
     (selected_artifacts.collect(), missing_packages)
+}
+
+/// What a lock's name of a package has in common with that at the mirror, which for plain files may begin with a channel or a folder.
+fn group_of(kind: &dyn Preset, repository: &str) -> (&'static str, String) {
+    let name = match kind.family().plain_files() {
+        Some(_) => repository.rsplit(['/', ':']).next().unwrap_or_default().to_ascii_lowercase(),
+        None => repository.to_owned(),
+    };
+    (kind.about().name, name)
+}
+
+/// Narrows the stored `versions` in the group of `package` to those with its name, and if the node knows its folder, to that.
+fn in_named_folder<'v>(
+    package: &LockedPackage,
+    versions: &[(&'v str, usize)],
+    stored_artifacts: &[Artifact],
+) -> Vec<(&'v str, usize)> {
+    let name = package.name.repository.to_ascii_lowercase();
+    let mut versions = versions.to_vec();
+    versions.retain(|(_, index)| {
+        let artifact = &stored_artifacts[*index];
+        let repository = artifact.name.repository.to_ascii_lowercase();
+        repository
+            .strip_suffix(&name)
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with(['/', '.']))
+            && artifact.files.iter().any(|file| is_in_folder(package, file))
+    });
+    if versions.iter().any(|(_, index)| stored_artifacts[*index].name == versionless(package)) {
+        versions.retain(|(_, index)| stored_artifacts[*index].name == versionless(package));
+    }
+    versions
+}
+
+fn versionless(package: &LockedPackage) -> ArtifactName {
+    ArtifactName { version: None, ..package.name.clone() }
+}
+
+/// Whether `file` lies where a lock of plain files says. Two channels or labels may have other bytes under one name.
+fn is_in_folder(package: &LockedPackage, file: &ArtifactFile) -> bool {
+    let known_folder = package.locations.first().and_then(|location| {
+        package.name.kind.family().plain_files()?;
+        let folder = location.path.as_ref()?.strip_prefix(location.route_path.as_ref()?)?;
+        (!location.is_guess && !package.has_unnamed_files).then_some(folder)
+    });
+    let Some(folder) = known_folder else { return true };
+    let decode = |path| percent_decode_str(path).decode_utf8_lossy();
+    let below = decode(&file.path).strip_prefix(&*decode(folder)).map(str::to_owned);
+    // `package.folder` is not compared, because it may have a tag in place of the version.
+    below.is_some_and(|below| !package.folder.is_empty() || below == file.name)
 }
 
 /// Narrows a package's stored versions, each with its position in `stored_artifacts`, to those of the first mirror that its lock names and
@@ -143,16 +198,21 @@ pub(super) fn verify(
     let mut wheel_gaps = Vec::new();
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for record in records {
-        by_name.entry((record.kind.name(), &record.repository)).or_default().push(record);
+        by_name.entry(group_of(record.kind.preset(), &record.repository)).or_default().push(record);
     }
     let omitted_names: BTreeSet<_> = omitted_names.iter().collect();
     for package in
         packages.iter().filter(|package| !omitted_names.contains(&package.name.to_string()))
     {
-        let package_records =
-            by_name.get(&(package.name.kind.about().name, &package.name.repository));
+        let package_records = by_name.get(&group_of(package.name.kind, &package.name.repository));
         let package_records = || package_records.into_iter().flatten();
         let versions = package.versions_among(package_records().map(|record| &*record.version));
+        // The selection has checked the names, and the lock has no hash for a file that it names by a tag or in another way.
+        if package.has_unnamed_files
+            || versions.is_empty() && recorded_tag(package.name.kind).is_some()
+        {
+            continue;
+        }
         let files = package_records()
             .filter(|record| versions.contains(&&*record.version))
             .flat_map(|record| &record.files);
@@ -169,9 +229,18 @@ pub(super) fn verify(
 
 /// Returns the indices in `artifact.files` of the files that `package` needs. Fails if a required file is not stored.
 fn needed_file_indices(package: &LockedPackage, artifact: &Artifact) -> Result<Vec<usize>, String> {
+    let files = &artifact.files;
+    let mut indices: Vec<_> = (0..files.len()).collect();
+    indices.retain(|index| is_in_folder(package, &files[*index]));
+    if package.has_unnamed_files {
+        indices.retain(|index| files[*index].missing.is_none());
+        return if indices.is_empty() { Err("is not stored".to_owned()) } else { Ok(indices) };
+    }
     let offered_files: Vec<_> =
-        artifact.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
-    stored_positions(package, &offered_files, |index| artifact.files[index].missing.is_none())
+        indices.iter().map(|index| (&*files[*index].name, files[*index].digest.as_ref())).collect();
+    let is_stored = |position: usize| files[indices[position]].missing.is_none();
+    let positions = stored_positions(package, &offered_files, is_stored)?;
+    Ok(positions.into_iter().map(|position| indices[position]).collect())
 }
 
 fn stored_positions(

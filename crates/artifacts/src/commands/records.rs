@@ -70,9 +70,12 @@ impl RecordWriter {
         let Some(proxy) = self.proxy.get().filter(|_| !names.is_empty()) else {
             return Ok(Vec::new());
         };
-        let reader = ArtifactReader::new(StoredReader::new(proxy, operator));
+        let stored = StoredReader::new(proxy, operator);
+        let artifacts = self.find_all(names).await?;
+        let rows = Box::pin(self.finder.find_rows(&stored, &Vec::from_iter(&artifacts))).await?;
+        let reader = ArtifactReader::with_rows(stored, rows);
         let mut records = Vec::new();
-        for mut artifact in self.find_all(names).await? {
+        for mut artifact in artifacts {
             let is_selected = |path: &str| {
                 KeepablePath::relative_to(&artifact.route, path).is_some_and(|keepable_path| {
                     selected_keys.contains(&Text::from(keepable_path.stem()))

@@ -135,6 +135,19 @@ impl<'a> Inventory<'a> {
         search.run(inventory.repositories(&search.scope)?, self.caches)
     }
 
+    /// Returns the paths of the stored [shared indexes](straightway_mirrors::PlainFiles::is_shared_index), by the name of their mirror.
+    pub(crate) fn shared_indexes(
+        &self,
+        kind: &'static dyn Preset,
+    ) -> Result<HashMap<Arc<str>, Vec<String>>, InventoryError> {
+        let mirrors = self.repositories(&ArtifactName::shared_indexes(kind))?;
+        let paths_of = |mirror: &StoredRepository| {
+            let paths = mirror.keys.iter().map(|key| mirror.path_of(key));
+            (mirror.route.name().clone(), paths.collect())
+        };
+        Ok(mirrors.iter().map(paths_of).collect())
+    }
+
     /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
     ///
     /// # Errors

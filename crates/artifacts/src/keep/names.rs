@@ -46,12 +46,28 @@ pub(super) fn holds_released_by(
                 .is_some_and(|tag| ledger.tags_at(id).any(|other| **other == *tag));
         is_same_name(&hold.name, name) || matches_typed_name(hold) || is_imported_tag
     };
-    let candidates = parsed_name
-        .iter()
-        .flat_map(|parsed_name| versions_of(ledger, parsed_name))
-        .chain(ledger.paths());
+    // A lock names a plain file without its channel or folder, which is a part of the name at the mirror.
+    let scope =
+        parsed_name.as_ref().map(|parsed| match lock.and(parsed.kind.family().plain_files()) {
+            Some(_) => ArtifactName::all(parsed.kind),
+            None => parsed.clone(),
+        });
+    let has_other_lock = |hold: &Hold| match (&hold.owner, lock) {
+        (HoldOwner::Lock(owner), Some(lock)) => **owner != *lock,
+        _ => false,
+    };
+    let version = parsed_name.as_ref().and_then(|parsed| parsed.version.as_deref());
+    let may_match = |(_, hold): &(&ItemId, &Hold)| {
+        let mut names = hold.typed_names.iter().chain([&hold.name]);
+        scope == parsed_name
+            || !has_other_lock(hold)
+                && names.any(|name| name.ends_with(version.unwrap_or_default()))
+    };
+    let candidates =
+        scope.iter().flat_map(|parsed_name| versions_of(ledger, parsed_name)).chain(ledger.paths());
     let mut matching_holds: Vec<_> = candidates
         .flat_map(|(id, item)| item.holds().map(move |hold| (id, hold)))
+        .filter(may_match)
         .filter(matches_name)
         .collect();
     if matching_holds.is_empty() && lock.is_none() {

@@ -49,7 +49,8 @@ impl RecordCache {
         if !self.ledger.wait_for_catch_up().await {
             return None;
         }
-        let key = format!("{}:{}", name.kind.about().name, name.repository);
+        let mark = if name.is_beginning { '*' } else { ':' };
+        let key = format!("{}{mark}{}", name.kind.about().name, name.repository);
         let generation = self.ledger.revision.count();
         // Concurrent requests share one parse, because a large record takes a hundred megabytes.
         let guard = loop {

@@ -175,11 +175,17 @@ fn mirrors_of<'a>(
 }
 
 impl RepositoryItems {
-    /// Collects the recorded versions of the repository `name`, with one entry for each mirror that has any.
+    /// Collects the recorded versions of the repository `name`, with one entry for each mirror that has any. The beginning of a name
+    /// stands for all repositories that it selects.
     pub(super) fn load_all(ledger: &Ledger, name: &ArtifactName) -> Vec<Self> {
-        let repositories = mirrors_of(ledger, name)
-            .map(|mirror| RepositoryId::new(mirror.clone(), &name.repository));
+        let repositories: BTreeSet<_> = if name.is_beginning {
+            versions_of(ledger, name).filter_map(|(id, _)| id.repository().cloned()).collect()
+        } else {
+            let at_mirror = |mirror: &MirrorId| RepositoryId::new(mirror.clone(), &name.repository);
+            mirrors_of(ledger, name).map(at_mirror).collect()
+        };
         repositories
+            .into_iter()
             .map(|repository| Self::load(ledger, &repository))
             .filter(|items| !items.versions.is_empty())
             .collect()

@@ -58,6 +58,8 @@ pub(crate) fn selects_no_host(path: &str) -> bool {
 impl<'a> IndexLocator<'a> {
     /// Locates the index or registry at `url`.
     pub fn locate(&self, kind: &dyn Preset, url: &str) -> IndexLocation {
+        let is_node_path = url.starts_with('/') && kind.family().plain_files().is_some();
+        let url = if is_node_path { &format!("http://{}{url}", self.host) } else { url };
         let Some(url) = IndexUrl::parse(url) else { return self.unknown(kind, "") };
         let by_name = self.by_own_name(kind, &url);
         let by_origin = self.by_origin(kind, &url);
@@ -75,6 +77,7 @@ impl<'a> IndexLocator<'a> {
         let location =
             if is_guess { self.unknown(kind, &url.path) } else { IndexLocation::default() };
         IndexLocation {
+            route_path: reached.map(|route| route.settings.path.clone()),
             path: reached.map(|_| path),
             is_guess,
             is_mirror: route.preset().is_some(),
@@ -211,9 +214,12 @@ fn normalize_authority(authority: &str) -> String {
 /// The index at `rest` below a mirror. A mirror without folders of indexes is one registry, whose files may be on other hosts.
 fn below<'a>(kind: &dyn Preset, route: &'a Arc<Route>, rest: &str) -> Option<RoutedPath<'a>> {
     let mirror_path = &route.settings.path;
-    if has_index_folders(kind) {
-        let is_plain = selects_no_host(&format!("/{rest}"))
-            && !rest.split('/').any(|segment| matches!(segment, "." | ".."));
+    let stays_below = !rest.split('/').any(|segment| matches!(segment, "." | ".."));
+    if kind.family().plain_files().is_some() {
+        // Such a lock has the very paths that its clients ask for, and the route's rules judge those.
+        stays_below.then(|| (route, format!("{mirror_path}{rest}")))
+    } else if has_index_folders(kind) {
+        let is_plain = stays_below && selects_no_host(&format!("/{rest}"));
         is_plain.then(|| (route, format!("{mirror_path}{rest}")))
     } else {
         (rest.is_empty() || rest.starts_with("-/")).then(|| (route, mirror_path.clone()))

@@ -3,6 +3,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use straightway_mirrors::Preset;
 use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
@@ -57,6 +58,9 @@ pub(crate) async fn list_versions(
     let own_records = repository.records.iter().filter(|record| record.artifact.is_own);
     let own_records: HashMap<_, _> =
         own_records.map(|record| (&record.artifact.version, &record.artifact)).collect();
+    let default_tag = recorded_tag(repository.preset);
+    let targets = repository.records.iter().filter_map(|record| record.tags.get(default_tag?));
+    let default_version = targets.max_by_key(|target| target.since_ms).map(|it| &it.version);
     for (version, mut files) in files {
         let mut artifact = repository.empty_artifact(Some(version.clone()));
         // The service's files and pages of that version may be cached from before, and must not pass for a part of the own one.
@@ -72,13 +76,16 @@ pub(crate) async fn list_versions(
                 continue;
             }
         }
+        if default_version == Some(&version) {
+            artifact.pointers.extend(default_tag.map(str::to_owned));
+        }
         let times = files.values().flatten().map(|(_, result)| result.stored_ms());
         artifact.later_pages = times.clone().max().and_then(|ms| if_later(&page_heads, ms));
         artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
             || public_versions.contains(&version)
-            || repository.preset.record_kind().is_none();
+            || repository.preset.family().plain_files().is_some();
         let pages = pages.chain(documents.get(&Some(version)).into_iter().flatten());
         for key in pages.filter(|_| own_record.is_none()) {
             artifact.keys.push(key.key.clone());
@@ -102,6 +109,11 @@ pub(crate) async fn list_versions(
         versions.push(artifact);
     }
     versions
+}
+
+/// The tag that only the ledger knows, because `kind` has no page that states it.
+pub(crate) fn recorded_tag(kind: &dyn Preset) -> Option<&'static str> {
+    kind.family().plain_files().and(kind.family().package()?.default_tag())
 }
 
 /// Returns the answers for the repository's page among `responses`, the latest first.

@@ -1,23 +1,24 @@
 //! Searches the indexes or registries of a package for its version.
 use serde::de::IgnoredAny;
-use straightway_mirrors::lock::LockedPackage;
+use straightway_mirrors::lock::{LockHash, LockedPackage};
 use straightway_mirrors::{
     ArtifactName, DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection,
     WantedVersion,
 };
 
+use super::plain;
 use crate::client::error::WarmError;
 use crate::client::listing::{TargetLister, WantedResponse};
 use crate::client::requests::ClientRequest;
 use crate::client::target::encode_request_target;
 use crate::lock::default_index;
 
-/// Adds the files of a package to `lister`, from the first index that has the version. Returns the resolved version.
+/// Adds the files of a package to `lister`, from the first index that has the version. Returns its name at the mirror.
 pub(crate) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,
     locked_package: Option<&LockedPackage>,
-) -> Result<String, WarmError> {
+) -> Result<ArtifactName, WarmError> {
     let mirror_path = lister.mirror_path;
     let plan = lister.indexes;
     let choice = plan.choose(name.kind, mirror_path, locked_package);
@@ -30,7 +31,13 @@ pub(crate) async fn list(
         let is_default = *index == default_index(name.kind, mirror_path);
         lister.mirror_path = if is_default { mirror_path } else { "/" };
         lister.wanted_responses.clear();
-        let result = list_in(lister, &WantedVersion { name, locked: locked_package, index }).await;
+        let wanted = WantedVersion { name, locked: locked_package, index };
+        let result = match name.kind.family().plain_files() {
+            Some(kind) => Box::pin(plain::list(lister, kind, &wanted, mirror_path)).await,
+            None => list_in(lister, &wanted)
+                .await
+                .map(|version| ArtifactName { version: Some(version), ..name.clone() }),
+        };
         // Try the next index only if the package is absent, or if the lock file's hashes will verify it. After any other failure, the next
         // index could supply an attacker's package of the same name.
         let priority = match &result {
@@ -77,15 +84,11 @@ async fn list_in(
         WarmError::unusable(&document.path, "lists more files than the node can read")
     })?;
     let Selection { version, mut files, mut documents } =
-        kind.select(wanted, &table).map_err(|error| match error {
-            SelectError::NotJson => document.json::<IgnoredAny>().err().unwrap_or_else(|| {
-                WarmError::unusable(
-                    &document.path,
-                    "is not the expected JSON; has the node a mirror there?",
-                )
-            }),
-            SelectError::NotInIndex(message) => WarmError::NotInIndex(message),
-            SelectError::Unusable { subject, reason } => WarmError::unusable(&subject, reason),
+        kind.select(wanted, &table).map_err(|error| {
+            match (&error, document.json::<IgnoredAny>()) {
+                (SelectError::NotJson, Err(json_error)) => json_error,
+                _ => WarmError::from_selection(&document.path, error),
+            }
         })?;
     if kind.builds().is_some() {
         files = lister.options.selection.choose(&name.to_string(), files, |file| &file.name)?;
@@ -106,7 +109,8 @@ async fn list_in(
         if let Some(link) = metadata_link {
             responses.push(WantedResponse { is_file: false, ..file_at(&link, Some(0))? });
         }
-        responses.push(WantedResponse { allowed_digests, ..file_at(&link, size)? });
+        let allowed_hashes = allowed_digests.into_iter().map(LockHash::Digest).collect();
+        responses.push(WantedResponse { allowed_hashes, ..file_at(&link, size)? });
     }
     for FurtherDocument { accept, need } in documents {
         fetch_further(lister, ClientRequest { accept, ..request.clone() }, need).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use straightway_mirrors::{ArtifactName, NameError, is_commit};
+use straightway_mirrors::{ArtifactName, NameError, PRESETS, PlainFiles, is_commit};
 use straightway_proxy::probe::InventoryError;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -15,7 +15,9 @@ use crate::hub::aliases::AliasSearch;
 use crate::inventory::Inventory;
 use crate::keep::Keeps;
 use crate::ledger::{SiteLedger, time_allowance};
+use crate::package::rows::{FoundRows, SharedIndexes};
 use crate::proxy_slot::ProxySlot;
+use crate::stored::reader::StoredReader;
 use crate::stored::{Artifact, MissingMember};
 
 /// Timeout for an operator's inventory scan, including the wait for earlier scans.
@@ -163,6 +165,25 @@ impl Finder {
             }
         }
         artifacts
+    }
+
+    /// Finds the rows that the stored shared indexes have for the files of `artifacts`.
+    pub(crate) async fn find_rows(
+        &self,
+        reader: &StoredReader,
+        artifacts: &[&Artifact],
+    ) -> Result<FoundRows, KeepError> {
+        let mut kinds = PRESETS.to_vec();
+        kinds.retain(|kind| {
+            kind.family().plain_files().is_some_and(PlainFiles::has_rows)
+                && artifacts.iter().any(|artifact| artifact.name.kind == *kind)
+        });
+        let mut indexes = SharedIndexes::new();
+        for kind in kinds {
+            let scan = self.with_inventory(move |inventory| inventory.shared_indexes(kind));
+            indexes.extend(scan.await?.0);
+        }
+        Ok(FoundRows::search(reader, artifacts, indexes).await?)
     }
 
     /// Finds the artifacts that match the user's `input`. Also returns the members that did not respond.

@@ -65,6 +65,10 @@ impl RecordSource for MirrorRecords {
         self.ledger.copy.has_versions() || self.ledger.is_behind()
     }
 
+    fn last_change_ms(&self) -> Option<u64> {
+        self.ledger.read().history().unsorted().map(|entry| entry.time_ms).max()
+    }
+
     fn may_have_own_names(&self) -> bool {
         self.ledger.may_have_own_names()
     }

@@ -22,6 +22,11 @@ impl StoredReader {
         Self { proxy: proxy.clone(), operator: operator.clone(), holders: proxy.holders() }
     }
 
+    /// A client like [`Self::holders`], for another thread.
+    pub(crate) fn new_holders(&self) -> HolderClient {
+        self.proxy.holders()
+    }
+
     /// Reads a stored file into memory. Fails if the file is unreadable or longer than `max_bytes`.
     pub(crate) async fn read_file(
         &self,

@@ -280,7 +280,7 @@ impl<'a> WarmRun<'a> {
                 let key = (
                     response.request.clone(),
                     response.alias.clone(),
-                    response.allowed_digests.clone(),
+                    response.allowed_hashes.clone(),
                 );
                 let item_index = *index_by_key.entry(key).or_insert(self.items.len());
                 if item_index == self.items.len() {
@@ -351,11 +351,15 @@ impl<'a> WarmRun<'a> {
         let Some(kind) = name.kind.record_kind() else {
             return Err(WarmError::unusable(&name.to_string(), "cannot be warmed by its name"));
         };
-        name.version = Some(match kind.family() {
-            Family::Hub => hub::warm::list(&mut lister, &name, selection).await?,
-            Family::Image => image::warm::list(&mut lister, &mut name).await?,
-            Family::Package(_) => package::warm::list(&mut lister, &name, locked_package).await?,
-        });
+        match kind.family() {
+            Family::Hub => {
+                name.version = Some(hub::warm::list(&mut lister, &name, selection).await?)
+            }
+            Family::Image => name.version = Some(image::warm::list(&mut lister, &mut name).await?),
+            Family::Package(_) => {
+                name = package::warm::list(&mut lister, &name, locked_package).await?
+            }
+        }
         for warning in &lister.warnings {
             self.observer.warn(&format!("{target} {warning}"));
         }

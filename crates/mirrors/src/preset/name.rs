@@ -31,6 +31,11 @@ impl ArtifactName {
         Self { kind, repository: String::new(), version: None, is_beginning: true }
     }
 
+    /// The name under which a scan of the keys finds the [shared indexes](crate::PlainFiles::is_shared_index). No repository has it.
+    pub fn shared_indexes(kind: &'static dyn Preset) -> Self {
+        Self { is_beginning: false, ..Self::all(kind) }
+    }
+
     /// Whether this name or prefix matches `repository`, either in full or in its short form (`alpine` for `library/alpine`).
     pub fn selects(&self, repository: &str) -> bool {
         let pattern = self.repository.as_bytes();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::header::{ETAG, LINK};
 use http::{HeaderMap, StatusCode};
-use straightway_mirrors::{ArtifactName, HubRequest, find_preset};
+use straightway_mirrors::{ArtifactName, HubRequest, UpstreamLocation, find_preset};
 
 use super::question::{
     CacheQuery, CacheQueryResponse, InventoryError, Probe, ProbeResult, ProbedHead, RepositoryKeys,
@@ -108,18 +108,15 @@ impl LocalCache {
             }
             let Some(owner) = owners.of(&parsed) else { return };
             let place = place_of(url, owner.base, owner.is_elsewhere);
-            let subject = owner
-                .route
-                .preset()
-                .filter(|preset| *preset == name.kind)
-                .and_then(|preset| preset.subject(&place));
-            if let Some(subject) = subject.filter(|subject| name.selects(&subject.repository)) {
+            if owner.route.preset() == Some(name.kind)
+                && let Some(repository) = selected_repository(name, &place)
+            {
                 let key = StoredKey {
                     key: key.to_owned(),
                     base: owner.base,
                     is_elsewhere: owner.is_elsewhere,
                 };
-                keys_by_repository.entry((owner.place, subject.repository)).or_default().push(key);
+                keys_by_repository.entry((owner.place, repository)).or_default().push(key);
                 key_count += 1;
             }
         });
@@ -229,6 +226,14 @@ fn text_of(headers: &HeaderMap, mut body: Vec<u8>) -> Option<String> {
 pub fn address_of(route: &Route) -> String {
     let host = route.settings.host.as_ref().map(ToString::to_string);
     host.unwrap_or_default() + &route.settings.path
+}
+
+/// The repository of the response at `place`, if `name` selects it.
+fn selected_repository(name: &ArtifactName, place: &UpstreamLocation) -> Option<String> {
+    if *name == ArtifactName::shared_indexes(name.kind) {
+        return name.kind.family().plain_files()?.is_shared_index(&place.path).then(String::new);
+    }
+    Some(name.kind.subject(place)?.repository).filter(|repository| name.selects(repository))
 }
 
 /// Returns a substring that occurs in every cache key of the repositories matching `name`, or `""`. It is a cheap prefilter, much faster

@@ -110,7 +110,7 @@ fn an_offline_mirror_is_well_and_a_deleted_cache_file_is_not() {
     let origin = Origin::start();
     let setup = Setup::start("", &["--offline", "--mirror", &format!("go={}", origin.url())]);
     for _ in 0..3 {
-        assert!(setup.get("/go/a/@v/list").0 >= 500);
+        assert!(setup.get("/go/sumdb/a/latest").0 >= 500);
     }
     assert_eq!(verdict(&setup), json!(["ok"]));
     let file = setup.dir.path().join("cache");
@@ -121,7 +121,7 @@ fn an_offline_mirror_is_well_and_a_deleted_cache_file_is_not() {
     assert_eq!((quiet.status.code(), quiet.stdout.len()), (Some(1), 0));
     assert!(String::from_utf8(quiet.stderr).unwrap().contains("the cache file was deleted"));
     let explanation =
-        String::from_utf8(run(&setup.node, &["explain", "/go/a/@v/list"]).stdout).unwrap();
+        String::from_utf8(run(&setup.node, &["explain", "/go/sumdb/a/latest"]).stdout).unwrap();
     assert!(
         explanation.matches("is offline").count() == 1 && explanation.contains("export and import"),
         "{explanation}"

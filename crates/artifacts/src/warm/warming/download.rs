@@ -59,21 +59,21 @@ impl WarmRun<'_> {
     }
 
     async fn download_once(&self, item: &WarmItem) -> Result<ResponseSummary, WarmError> {
-        let WantedResponse { request, is_file, allowed_digests, .. } = &item.response;
+        let WantedResponse { request, is_file, allowed_hashes, .. } = &item.response;
         let response = self.retries.open(self.requests, request).await?;
         self.capacity.check_file_fits(
             &request.path,
             response.len().unwrap_or_default(),
             item.max_object,
         )?;
-        let mut hash_check = HashCheck::new(allowed_digests);
+        let mut hash_check = HashCheck::new(&request.path, allowed_hashes);
         let on_chunk = |chunk: &[u8]| {
-            hash_check.update(chunk);
+            hash_check.update(chunk)?;
             self.observer.advance(if *is_file { chunk.len() as u64 } else { 0 });
             Ok(())
         };
         let (receipt, _) = response.read(on_chunk).await?;
-        hash_check.finish(&request.path)?;
+        hash_check.finish().await?;
         Ok(receipt)
     }
 }

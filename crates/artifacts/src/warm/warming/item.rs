@@ -39,13 +39,13 @@ impl WarmItem {
 
     /// The length of a stored file that need not be read again, because it cannot change and its digest is checked.
     pub(super) fn verified_len(&self) -> Option<u64> {
-        let WantedResponse { len, digest, allowed_digests, .. } = &self.response;
+        let WantedResponse { len, digest, allowed_hashes, .. } = &self.response;
         len.filter(|_| {
             self.is_stored
                 && self.is_verified
                 && !self.must_be_read
                 && digest.is_some()
-                && allowed_digests.is_empty()
+                && allowed_hashes.is_empty()
         })
     }
 

@@ -142,7 +142,7 @@ impl WarmRun<'_> {
             }
         });
         let mut keeps: Vec<_> = keeps.collect();
-        for item in &self.items {
+        for item in self.items.iter().filter(|item| !item.response.is_only_for_records) {
             item.targets.iter().for_each(|index| keeps[*index].files.extend(item.files()));
         }
         let keeps = if self.options.with_needed { self.with_owners(&keeps) } else { keeps };

@@ -1,4 +1,6 @@
 //! [`LockHash`]: a hash that a lock demands of a file.
+use std::fmt;
+
 use crate::digest::Digest;
 use crate::kind::RecordKind;
 
@@ -21,5 +23,15 @@ impl LockHash {
             (Err(()), Some(hex)) => Self::Md5(hex.to_ascii_lowercase()),
             (Err(()), None) => Self::Unpacked(kind?, text.to_owned()),
         })
+    }
+}
+
+impl fmt::Display for LockHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Digest(digest) => digest.fmt(f),
+            Self::Md5(hex) => write!(f, "md5:{hex}"),
+            Self::Unpacked(_, hash) => f.write_str(hash),
+        }
     }
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Read, Seek};
 
 pub use self::fetch::{FetchPlan, FetchStep, PlannedFile, ReadDocuments, SharedIndex};
-pub(crate) use self::rules::PlainRules;
+pub(crate) use self::rules::{PlainRules, folder_of};
 pub use self::written::{IndexInputs, WrittenDocument, WrittenDocuments, WrittenIndex};
 use super::selection::{SelectError, WantedVersion};
 use crate::record::ArtifactRecord;

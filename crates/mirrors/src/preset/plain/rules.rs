@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use crate::digest::Algorithm;
 use crate::path::percent_decode;
 use crate::preset::{Preset, UpstreamLocation};
-use crate::record::names::is_safe_relative_path;
+use crate::record::names::{encode_segment, is_safe_relative_path};
 use crate::record::{
     ArtifactRecord, KindRules, PageRating, RecordedFile, StoredPage, encoded_path, is_safe_path,
 };
@@ -59,10 +59,7 @@ impl KindRules for PlainRules {
         let mut by_folder = BTreeMap::new();
         for (path, mut file) in files {
             let location = UpstreamLocation::from_path(&path, None);
-            let decoded_path = percent_decode(&location.path);
-            let Some(folder) = decoded_path.strip_suffix(&file.name).map(encoded_path) else {
-                continue;
-            };
+            let folder = folder_of(&location.path, &file.name);
             let record = by_folder.entry(folder).or_insert_with_key(|folder| ArtifactRecord {
                 index: Some(folder.clone()),
                 ..record.clone()
@@ -94,4 +91,11 @@ impl KindRules for PlainRules {
     ) -> Option<PageRating> {
         None
     }
+}
+
+/// Strips the segments of the file `name` from `path`, and gives the rest one spelling.
+pub(crate) fn folder_of(path: &str, name: &str) -> String {
+    let mut segments: Vec<_> = path.split('/').collect();
+    segments.truncate(segments.len().saturating_sub(name.split('/').count()));
+    segments.into_iter().map(|segment| encode_segment(&percent_decode(segment)) + "/").collect()
 }

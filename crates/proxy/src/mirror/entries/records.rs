@@ -11,7 +11,7 @@ use straightway_mirrors::record::{
     ArtifactRecord, RecordKind, RecordReason, RecordedFile, StoredRecord, TagTarget,
 };
 use straightway_mirrors::{
-    ArtifactName, Digest, Family, HubRepository, StorageForm, UpstreamLocation,
+    ArtifactName, Digest, Family, HubRepository, RequestedArtifact, StorageForm, UpstreamLocation,
 };
 
 use super::reader::{MirrorReader, NodePath};
@@ -42,12 +42,15 @@ impl<'a> RecordReader<'a> {
         location: &UpstreamLocation,
     ) -> Option<Self> {
         let preset = reader.client_request.preset()?;
-        let source = reader.entries.cache.record_source()?;
-        let kind = preset.record_kind()?;
-        let subject = preset.subject(location)?;
-        let repository = subject.repository;
-        let version = subject.version;
+        let RequestedArtifact { repository, version, .. } = preset.subject(location)?;
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
+        Self::load_named(reader, name).await
+    }
+
+    /// Loads the records of the repository `name`, or of all repositories if it is the empty beginning of a name.
+    pub(crate) async fn load_named(reader: MirrorReader<'a>, name: ArtifactName) -> Option<Self> {
+        let source = reader.entries.cache.record_source()?;
+        let kind = name.kind.record_kind()?;
         // Use the records only if this member is up to date. A member that has just rejoined may not know yet that an import has moved a
         // branch.
         if let Some(members) = reader.entries.members()
@@ -71,6 +74,11 @@ impl<'a> RecordReader<'a> {
     /// Returns all of the repository's artifact records for this mirror, without checking the client's access.
     pub(crate) fn all(&self) -> Vec<&StoredRecord> {
         self.records.for_root(&self.root).collect()
+    }
+
+    /// The records at all mirrors, for another thread.
+    pub(crate) fn shared(&self) -> Arc<RepositoryRecords> {
+        self.records.clone()
     }
 
     /// The own versions that this route may serve.

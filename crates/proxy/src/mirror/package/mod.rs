@@ -10,9 +10,11 @@ mod recorded;
 mod refused_login;
 mod release_tables;
 mod rules;
+mod written;
 
 pub(crate) use self::indexes::PackageIndexes;
 pub(crate) use self::pages::{PackagePages, PageCaches};
 pub(crate) use self::parts::Packages;
 pub(crate) use self::recorded::RecordedPackage;
 pub(crate) use self::refused_login::revoke_package_access;
+pub(crate) use self::written::WrittenIndexes;

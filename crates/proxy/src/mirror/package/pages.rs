@@ -28,6 +28,7 @@ use super::made_pages::{
     MadePage, MadePages, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
 use super::release_tables::{ReleaseTables, with_weight};
+use super::written::WrittenCaches;
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
@@ -53,6 +54,7 @@ pub(crate) struct PageCaches {
     tables: Arc<ReleaseTables>,
     plans: ResultCache<PagePlan>,
     pages: MadePages,
+    pub(crate) written: WrittenCaches,
     /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, poll_immediate};
 use http::header::USER_AGENT;
 use http::{HeaderMap, StatusCode};
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{Family, FreshnessClass, HubRequest, StorageForm};
+use straightway_mirrors::{Family, FreshnessClass, HubRequest, RequestedArtifact, StorageForm};
 
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
@@ -20,7 +20,7 @@ use crate::mirror::kept::RecordRole;
 use crate::mirror::lookup::{
     ResourceLookup, SUBSTITUTE_DELAY, indicates_outage, is_valid_for_all_clients,
 };
-use crate::mirror::package::{PackagePages, PageCaches, RecordedPackage};
+use crate::mirror::package::{PackagePages, PageCaches, RecordedPackage, WrittenIndexes};
 use crate::mirror::responses::{GeneratedFromList, ResponseDependencies, local_response, stand_in};
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
@@ -30,12 +30,14 @@ use crate::upstream::{OriginError, StatusClass};
 
 /// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
 /// stale response.
-const SUBSTITUTES: [Substitute; 9] = [
+const SUBSTITUTES: [Substitute; 11] = [
+    Substitute::WrittenForStored,
     Substitute::Record,
     Substitute::OtherRevision,
     Substitute::OtherFormat,
     Substitute::Public,
     Substitute::Alternative,
+    Substitute::Written,
     Substitute::Alias,
     Substitute::NoRepository,
     Substitute::StandIn,
@@ -44,6 +46,8 @@ const SUBSTITUTES: [Substitute; 9] = [
 
 #[derive(Clone, Copy)]
 pub(crate) enum Substitute {
+    /// An index of plain files that an offline node writes from its records, and that has precedence over a stored one.
+    WrittenForStored,
     /// A response built from artifact records and their cached files.
     Record,
     /// The same file from another revision, or a response generated from the commit's file list.
@@ -56,6 +60,8 @@ pub(crate) enum Substitute {
     Public,
     /// A 404 that makes the client request its fallback path, such as the same index in another format. Sent only if that path is cached.
     Alternative,
+    /// An index of plain files that the node writes from its records, because none is stored.
+    Written,
     /// A redirect from a recorded model's alias to its real name.
     Alias,
     /// A 404 for an `OWNER/NAME` repository that is really a path inside a model. For example, `HfFileSystem` first requests
@@ -65,7 +71,7 @@ pub(crate) enum Substitute {
     /// kept version needs it.
     StandIn,
     /// A 404 instead of a 504, because clients continue after a 404 but give up after a 504. An offline node sends it for an uncached
-    /// package page or image signature. In an outage, it is also sent for a signature that a record lacks.
+    /// package page, plain file or image signature. In an outage, it is also sent for a signature that a record lacks.
     Absent,
 }
 
@@ -102,6 +108,10 @@ impl<'a> Substitutes<'a> {
         PackagePages { lookup: self.lookup, caches: self.page_caches }
     }
 
+    fn written(&self) -> WrittenIndexes<'a> {
+        WrittenIndexes { lookup: self.lookup, caches: &self.page_caches.written }
+    }
+
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> MirrorResult {
         let mut response_future = pin!(self.lookup.resolve_and_send());
@@ -125,13 +135,9 @@ impl<'a> Substitutes<'a> {
             || self.lookup.entries.cache.record_source().is_some_and(|source| source.has_records());
         self.lookup.mirror_request.class() == FreshnessClass::Revalidate
             && (self.lookup.client_request.is_offline()
-                || self
-                    .lookup
-                    .client_request
-                    .family()
-                    .and_then(|family| family.package()?.stored_kind())
-                    .is_some()
-                    && has_records())
+                || self.lookup.client_request.family().and_then(Family::package).is_some_and(
+                    |kind| kind.stored_kind().is_some() && kind.plain_files().is_none(),
+                ) && has_records())
     }
 
     async fn await_or_substitute(
@@ -288,6 +294,13 @@ impl<'a> Substitutes<'a> {
         let mark =
             |fallback: Option<_>| fallback.map(|response| self.lookup.mark_as_substitute(response));
         Some(match (substitute, shortfall) {
+            (Substitute::WrittenForStored, Outage | Stale(..)) => {
+                async { self.written().answer(true).await }.boxed()
+            }
+            (Substitute::Written, Outage) => async { self.written().answer(false).await }.boxed(),
+            (Substitute::Written, Stale(status, _)) if status.is_client_error() => {
+                async { self.written().answer(false).await }.boxed()
+            }
             (Substitute::Record, Outage | Withdrawn(_)) => {
                 self.answer_from_records(None).map(mark).boxed()
             }
@@ -395,23 +408,21 @@ impl<'a> Substitutes<'a> {
         Ok(is_valid_for_all_clients(&response).then_some(response))
     }
 
-    /// Returns a 404 for a package page or image signature that is known not to be cached. A 404 for a package page makes the client try
+    /// Returns a 404 for a package page, plain file or image signature that is known not to be cached. A 404 for a package page makes the client try
     /// its next package index, so use this for package pages only with `--offline`.
     async fn not_found_if_absent(&self, message: &str) -> Option<ProxyResponse> {
         let located = &self.lookup.mirror_request.located;
         let preset = self.lookup.client_request.preset()?;
-        let records = RecordReader::load(self.lookup.reader(), &located.place).await?;
-        let name = &records.name.repository;
         let bodies = &self.lookup.entries.bodies;
         let members = bodies.members();
-        let is_probe = if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag)
-        {
-            records.may_read(&format!("{name}/manifests/{image}")).await
-        } else {
-            let page = records.kind.rules().page(name, &located.place.path)?;
-            let may_be_unreachable = members.is_some_and(Peers::has_unreachable_member)
-                && records.all().iter().any(|record| page.lists(&record.artifact));
-            matches!(located.resource.form, StorageForm::Document(_)) && !may_be_unreachable
+        let lacks_member = members.is_some_and(Peers::has_unreachable_member);
+        let is_probe = match preset.family().plain_files() {
+            Some(kind) => {
+                let subject = preset.subject(&located.place);
+                let may_be_unreachable = lacks_member && self.is_recorded(subject).await;
+                kind.is_absent_offline(&located.place.path) && !may_be_unreachable
+            }
+            None => self.is_page_or_signature(lacks_member).await?,
         };
         // Send a 404 only if this node knows what is stored. It cannot know that without a serve lease, or while its disk is stalled.
         let may_serve =
@@ -421,6 +432,28 @@ impl<'a> Substitutes<'a> {
         (is_probe && is_view_current && !bodies.store.is_kept_anywhere(&located.target.key)).then(
             || local_response(self.lookup.client_request, preset, response, Reason::OwnAnswer),
         )
+    }
+
+    /// Whether the records have the version of `subject`, or cannot be read.
+    async fn is_recorded(&self, subject: Option<RequestedArtifact>) -> bool {
+        let Some(version) = subject.and_then(|subject| subject.version) else { return false };
+        let place = &self.lookup.mirror_request.located.place;
+        let records = RecordReader::load(self.lookup.reader(), place).await;
+        records.is_none_or(|records| records.has_version(&version))
+    }
+
+    /// Whether the client asks for the signature of an image that it may read, or for a page whose versions no other member may have.
+    async fn is_page_or_signature(&self, lacks_member: bool) -> Option<bool> {
+        let located = &self.lookup.mirror_request.located;
+        let records = RecordReader::load(self.lookup.reader(), &located.place).await?;
+        let name = &records.name.repository;
+        if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag) {
+            return Some(records.may_read(&format!("{name}/manifests/{image}")).await);
+        }
+        let page = records.kind.rules().page(name, &located.place.path)?;
+        let may_be_unreachable =
+            lacks_member && records.all().iter().any(|record| page.lists(&record.artifact));
+        Some(matches!(located.resource.form, StorageForm::Document(_)) && !may_be_unreachable)
     }
 
     /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. The registry's own 404 is neither

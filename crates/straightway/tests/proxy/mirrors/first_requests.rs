@@ -149,7 +149,7 @@ fn each_client_gets_to_its_first_download() {
     for path in filled(FETCHED).split(' ') {
         mirror.text(&format!("/{path}"), &[TEAM]);
     }
-    // Only the first one is a package in a stored module. The others have no stored form.
+    // None of them has a stored form. Offline, only a model's file gets an error.
     let unknown = [
         "/go/a.example/demo/package/@v/v1.0.0.info",
         "/go/a.example/other/@v/v1.0.0.info",
@@ -164,7 +164,7 @@ fn each_client_gets_to_its_first_download() {
 
     restart(&mut mirror, &format!("offline = true\n{settings}"));
     check_requests(&mirror);
-    assert_eq!(unknown.map(|path| mirror.get(path, &[TEAM]).status), [404, 504, 504, 504, 504]);
+    assert_eq!(unknown.map(|path| mirror.get(path, &[TEAM]).status), [404, 404, 404, 404, 504]);
 
     // Last, because the node stores these answers.
     origin.otherwise(services);
