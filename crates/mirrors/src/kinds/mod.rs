@@ -22,7 +22,7 @@ use crate::record::RecordKind;
 pub static PRESETS: [&dyn Preset; 10] = [
     &hub::preset::HuggingFace,
     &oci::preset::Docker,
-    &github::GitHub,
+    &github::preset::GitHub,
     &pypi::preset::PyPi,
     &npm::preset::Npm,
     &crates::preset::Crates,

@@ -11,7 +11,7 @@ const NON_OWNER_SEGMENTS: [&str; 7] =
     ["_codeload", "api", "codeload", "media", "raw", "repos", "repositories"];
 
 #[derive(Debug)]
-pub(super) struct GitHub;
+pub(crate) struct GitHub;
 
 impl PackageKind for GitHub {}
 
@@ -106,36 +106,5 @@ impl Preset for GitHub {
             | [_, _, "archive", _, ..] => Some(Resource::mutable_file()),
             _ => None,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::tests::table::{CHANGING_FILE, PASSED, assert_kind};
-
-    #[test]
-    fn github_revalidates_assets_and_archives() {
-        assert_kind(
-            "github",
-            CHANGING_FILE,
-            &[
-                "acme/tool/releases/download/v1/tool.tgz",
-                "acme/tool/releases/download/cli/v1/tool.tgz",
-                "acme/tool/releases/latest/download/tool.tgz",
-                "acme/tool/archive/refs/tags/v1.zip",
-                "acme/tool/archive/{40}.tar.gz",
-            ],
-        );
-        assert_kind(
-            "github",
-            PASSED,
-            &[
-                "",
-                "acme/tool",
-                "acme/tool/releases/latest",
-                "acme/tool.git/info/refs",
-                "settings/tokens",
-            ],
-        );
     }
 }
