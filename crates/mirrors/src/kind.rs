@@ -24,6 +24,8 @@ pub enum RecordKind {
     Maven,
     /// Packages of Debian and its derivatives.
     Apt,
+    /// The assets and source archives of GitHub's releases.
+    GitHub,
 }
 
 /// How help and messages show the names that begin with one prefix.
@@ -75,6 +77,7 @@ impl RecordKind {
         Go => ("go", "MODULE", "[@VERSION]"),
         Maven => ("maven", "GROUP:ARTIFACT", ""),
         Apt => ("apt", "PACKAGE", ""),
+        GitHub => ("github", "OWNER/REPOSITORY", ""),
     }
 
     /// How many kinds every release with records knows.

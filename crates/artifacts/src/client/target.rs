@@ -56,6 +56,15 @@ impl WarmTarget {
         }
     }
 
+    /// The path at the node, if the target is an address of the node in a list.
+    pub(crate) fn address_at(&self, node: &dyn Transport) -> Option<String> {
+        let Self::Locked(package) = self else { return None };
+        match Self::read(package.address.as_ref()?, node) {
+            Ok(Self::Path(path)) => Some(path),
+            _ => None,
+        }
+    }
+
     /// Returns the target's path if it ends with a slash, in which case it may be a folder in a bucket.
     pub fn folder(&self) -> Option<&str> {
         match self {

@@ -1,6 +1,9 @@
 //! [`Keeps`]: connects the parts that manage the kept files of one node or of its whole cluster.
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+use straightway_mirrors::Preset;
+
 use tokio::sync::{Mutex, Semaphore};
 
 use super::calls::MemberCalls;
@@ -20,7 +23,7 @@ use super::strays::StraySlices;
 use super::trial::KeptView;
 use super::verify::ReplicaChecker;
 use super::watch::{LossScanner, Refetcher, Watcher};
-use crate::ledger::SiteLedger;
+use crate::ledger::{ReleaseFeature, SiteLedger};
 use crate::proxy_slot::ProxySlot;
 
 /// The parts that manage the kept (eviction-protected) files of a node or its cluster.
@@ -48,6 +51,13 @@ pub struct Keeps {
 }
 
 impl Keeps {
+    /// Whether versions of `kind` can be kept, which all members must know. Asks the members only about a later kind.
+    #[inline(never)]
+    pub fn takes_records(&self, kind: &dyn Preset) -> BoxFuture<'_, bool> {
+        let feature = kind.record_kind().and_then(ReleaseFeature::of_kind);
+        Box::pin(async move { self.ledger.require(feature).await.is_ok() })
+    }
+
     #[expect(clippy::too_many_lines, reason = "it only lists what each part gets")]
     pub(crate) async fn open(ledger: Arc<SiteLedger>) -> Self {
         let proxy = ProxySlot::default();

@@ -29,7 +29,7 @@ impl ReleaseFeature {
         Self::of_kind(kinds.max()?)
     }
 
-    fn of_kind(kind: RecordKind) -> Option<Self> {
+    pub(crate) fn of_kind(kind: RecordKind) -> Option<Self> {
         (!kind.is_among_first(RecordKind::ORIGINAL_COUNT)).then_some(Self::Records(kind))
     }
 

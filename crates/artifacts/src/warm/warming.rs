@@ -240,6 +240,7 @@ impl<'a> WarmRun<'a> {
 
     /// Lists the files of all targets, with those that `keeper` keeps for their branches and tags.
     async fn list(&mut self, keeper: Option<&dyn Keeper>) -> Result<(), WarmError> {
+        self.settle_addresses().await?;
         let mut mirror_paths = HashMap::new();
         mirror_paths
             .extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));

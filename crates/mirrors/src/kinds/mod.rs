@@ -49,6 +49,7 @@ impl RecordKind {
             Self::Go => &go::preset::Go,
             Self::Maven => &maven::preset::Maven,
             Self::Apt => &apt::preset::Apt,
+            Self::GitHub => &github::preset::GitHub,
         }
     }
 
@@ -63,6 +64,7 @@ impl RecordKind {
             Self::Go => &PlainRules(&go::preset::Go),
             Self::Maven => &PlainRules(&maven::preset::Maven),
             Self::Apt => &PlainRules(&apt::preset::Apt),
+            Self::GitHub => &PlainRules(&github::preset::GitHub),
         }
     }
 

@@ -31,6 +31,15 @@ impl LockFormat {
         }
     }
 
+    /// Whether `line` of a plain list is the address of a version's file. Such lines together are a lock.
+    pub fn is_address(line: &str) -> bool {
+        (line.starts_with('/') || line.starts_with("http"))
+            && Self::of(line).is_some_and(|format| {
+                let lock = format.read(Path::new(""), line, &[], &|_| Err(String::new()));
+                lock.is_ok_and(|lock| lock.packages.iter().any(|package| package.address.is_some()))
+            })
+    }
+
     /// Parses `text`, the content of the lock file at `path`. `load` reads any included file.
     ///
     /// # Errors

@@ -1,4 +1,5 @@
 //! `--file` of `warm` and `export`: lists of arguments, and lock files.
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use crate::config::units::trim_space_and_bom;
 /// The `--file` arguments, with the platforms and Python versions for which a lock file's packages are selected.
 #[derive(Debug, Args)]
 pub(super) struct ListFiles {
-    /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm, Yarn or cargo; - for standard input; repeatable
+    /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm, Yarn, cargo, conda, pixi, apt, Go, Maven or Gradle; - for standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_parser = path_parser())]
     file: Vec<PathBuf>,
     /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this
@@ -46,9 +47,28 @@ impl ListFiles {
         for file in &self.file {
             let text = read_text(file).map_err(config_error)?.replace("\r\n", "\n");
             let display_path = file.display();
-            if let Some(format) = LockFormat::of(&text) {
+            let mut lock_text = Cow::from(&text);
+            if LockFormat::of(&text).is_none() {
+                if entries(&text).next().is_none() {
+                    return Err(config_error(format!(
+                        "{display_path} lists nothing; write one path or name on each line"
+                    )));
+                }
+                let mut addresses = Vec::new();
+                for (line_number, line) in entries(&text) {
+                    if LockFormat::is_address(line) {
+                        addresses.push(line);
+                    } else {
+                        list_entries.push(parse_entry(line).map_err(|reason| {
+                            config_error(format!("{display_path}: line {line_number}: {reason}"))
+                        })?);
+                    }
+                }
+                lock_text = addresses.join("\n").into();
+            }
+            if let Some(format) = LockFormat::of(&lock_text) {
                 let lock = format
-                    .read(file, &text, &self.machines()?, &read_text)
+                    .read(file, &lock_text, &self.machines()?, &read_text)
                     .map_err(config_error)?;
                 merged_lock.warnings.extend(lock.warnings);
                 if lock.packages.is_empty() {
@@ -57,16 +77,6 @@ impl ListFiles {
                     ));
                 }
                 merged_lock.packages.extend(lock.packages);
-            } else if entries(&text).next().is_none() {
-                return Err(config_error(format!(
-                    "{display_path} lists nothing; write one path or name on each line"
-                )));
-            } else {
-                for (line_number, line) in entries(&text) {
-                    list_entries.push(parse_entry(line).map_err(|reason| {
-                        config_error(format!("{display_path}: line {line_number}: {reason}"))
-                    })?);
-                }
             }
         }
         if !self.python.is_empty() && merged_lock == ParsedLockFile::default() {

@@ -51,6 +51,7 @@ pub(super) async fn handle(
     if let Some((kind, url)) = requested_index(&parts.headers) {
         let mut location = with_locator(node, proxy, host, |locator| locator.locate(kind, &url));
         location.path.as_deref().map(check_access).transpose()?;
+        location.takes_records = node.artifacts.keeps.takes_records(kind).await;
         location.offline_paths.retain(|path| check_access(path).is_ok());
         return Ok(Some(report_response(serde_json::to_vec(&location).unwrap_or_default().into())));
     }

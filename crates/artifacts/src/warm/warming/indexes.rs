@@ -7,6 +7,28 @@ use crate::client::indexes::IndexPlan;
 use crate::client::target::WarmTarget;
 
 impl WarmRun<'_> {
+    /// Turns the addresses of a list into paths, unless they are at a mirror of their kind whose members can all keep its versions.
+    pub(super) async fn settle_addresses(&mut self) -> Result<(), WarmError> {
+        let mut are_versions = HashMap::new();
+        for state in &mut self.targets {
+            let (WarmTarget::Locked(package), Some(path)) =
+                (&state.target, state.target.address_at(self.requests.0))
+            else {
+                continue;
+            };
+            let Some(index) = package.indexes.first() else { continue };
+            if !are_versions.contains_key(index) {
+                let location = self.requests.locate_index(package.name.kind, &path, index).await?;
+                let is_version = location.is_some_and(|it| it.is_mirror && it.takes_records);
+                are_versions.insert(index.clone(), is_version);
+            }
+            if are_versions.get(index) == Some(&false) {
+                state.target = WarmTarget::Path(path);
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the run's [`IndexPlan`]. Fails the packages that may be looked up nowhere, with one error for each unknown index.
     pub(super) async fn plan_indexes(
         &mut self,

@@ -202,6 +202,9 @@ impl WarmRun<'_> {
             let KeepList { keeps: mut ended_keeps, tags, .. } =
                 keeper.end(&name, lock_of(&state.target)).await?;
             self.tags.merge(tags);
+            if let Some(path) = state.target.address_at(self.requests.0) {
+                ended_keeps.extend(keeper.end(&path, None).await?.keeps);
+            }
             if let Some(owner) =
                 dependency_owner(&state.target).filter(|_| self.options.with_needed)
             {

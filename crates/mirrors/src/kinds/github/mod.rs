@@ -1,4 +1,6 @@
 //! GitHub: the assets and source archives of releases.
+mod latest;
+mod lock;
 pub(crate) mod preset;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,17 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
+use http::HeaderMap;
+
+use super::latest::{ASSET_FOLDER, LATEST, LATEST_FOLDER, Releases};
+use super::lock;
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::path::{is_valid_name, percent_decode};
-use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation, UpstreamService};
+use crate::preset::locks::reader::LockReader;
+use crate::preset::{
+    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
+    order_by_key, semantic_rank,
+};
 use crate::read_only::ReadOnlyPost;
+use crate::record::{RecordKind, is_safe_path};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 
@@ -13,7 +22,33 @@ const NON_OWNER_SEGMENTS: [&str; 7] =
 #[derive(Debug)]
 pub(crate) struct GitHub;
 
-impl PackageKind for GitHub {}
+impl PackageKind for GitHub {
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::GitHub)
+    }
+
+    fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
+        Some(&Releases)
+    }
+
+    fn locks(&self) -> &'static [LockReader] {
+        &[lock::READER]
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        // Tags follow no rule, but most end in a version.
+        order_by_key(versions, |tag| {
+            let numbers = tag.split(|char: char| !char.is_ascii_digit());
+            let numbers: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
+            let version = tag.trim_start_matches(|char: char| !char.is_ascii_digit());
+            (semantic_rank(version).is_none_or(|(is_release, _)| is_release), numbers)
+        })
+    }
+
+    fn default_tag(&self) -> Option<&'static str> {
+        Some(LATEST)
+    }
+}
 
 impl Preset for GitHub {
     fn about(&self) -> &'static PresetInfo {
@@ -62,7 +97,7 @@ impl Preset for GitHub {
                 subject.with_version(tag.join("/")).with_file(*file)
             }
             ["releases", "latest", "download", file] => {
-                subject.with_version("latest").with_file(*file)
+                subject.with_version(LATEST).with_file(*file)
             }
             ["archive", reference @ .., file] => {
                 let stem = file.trim_end_matches(".zip").trim_end_matches(".tar.gz");
@@ -87,6 +122,21 @@ impl Preset for GitHub {
                 .iter()
                 .any(|reserved| segments[0].eq_ignore_ascii_case(reserved));
         is_name.then(|| input.to_owned())
+    }
+
+    fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
+        // A repository with several packages has tags such as `@scope/name@1.0`.
+        input.split_once('@').map_or((input, None), |(repository, tag)| (repository, Some(tag)))
+    }
+
+    fn versioned_path(&self, path: &str, headers: &HeaderMap) -> Option<String> {
+        let (repository, name) = path.split_once(LATEST_FOLDER)?;
+        // Another node has followed the redirect already.
+        let link = header(headers, "location").or_else(|| header(headers, "content-location"))?;
+        let (_, asset) = link.split('?').next()?.split_once(ASSET_FOLDER)?;
+        let (tag, _) = asset.rsplit_once('/')?;
+        is_safe_path(&percent_decode(tag))
+            .then(|| format!("{repository}{ASSET_FOLDER}{tag}/{name}"))
     }
 
     fn name_form(&self) -> String {

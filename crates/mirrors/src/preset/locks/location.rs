@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Where a node serves an index. All paths end with a slash.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct IndexLocation {
     /// The index's path at the node, or `None` if the node does not know the index.
     pub path: Option<String>,
@@ -15,6 +16,8 @@ pub struct IndexLocation {
     pub is_guess: bool,
     /// Whether the path belongs to a mirror, and not to a plain route.
     pub is_mirror: bool,
+    /// Whether all members can keep the versions of this kind.
+    pub takes_records: bool,
     /// The host pattern of the route that has the index, if the command does not reach that route.
     pub other_host: Option<String>,
     /// The paths to search in place of an unknown index at an offline site, which can neither tell a name nor fetch a namesake.

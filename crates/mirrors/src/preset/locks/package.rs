@@ -60,6 +60,9 @@ pub struct LockedPackage {
     /// For plain files, whether `warm` may add to `files` or rename them. An export then takes all that is stored of the version.
     #[serde(default)]
     pub has_unnamed_files: bool,
+    /// If the lock is a list of addresses, this package's line. It is kept as a path where it cannot be kept as a version.
+    #[serde(skip)]
+    pub address: Option<String>,
     /// For plain files, the indexes that have their rows.
     #[serde(skip)]
     pub shared_indexes: Arc<[SharedIndex]>,
@@ -227,6 +230,7 @@ impl LockedPackage {
             is_index_inferred: false,
             folder: String::new(),
             has_unnamed_files: false,
+            address: None,
             shared_indexes: Arc::default(),
             locations: Vec::default(),
             lock: String::new(),

@@ -2,8 +2,8 @@
 use std::time::Duration;
 
 use http::header::{
-    AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, LINK,
-    WARNING,
+    AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, CONTENT_TYPE, ETAG,
+    LAST_MODIFIED, LINK, WARNING,
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{CACHE_STATUS, Policy, ResponseDirectives, resolve_reference};
@@ -79,6 +79,12 @@ pub(crate) fn headers_to_store(
             headers.extend(select_headers(hop_headers, preset_headers));
         }
         for hop_headers in origin_hops.into_iter().rev() {
+            let path = &mirror_request.located.place.path;
+            if preset.family().is_package()
+                && let Some(versioned_path) = preset.versioned_path(path, hop_headers)
+            {
+                set_content_location(&mut headers, path, &versioned_path);
+            }
             headers.extend(select_headers(
                 hop_headers,
                 &[&ORIGIN_ONLY_HEADERS[..], &TAG_HEADERS, preset_headers].concat(),
@@ -183,6 +189,12 @@ fn lifetime(
         _ => None,
     };
     ttl.map(|ttl| (ttl, None))
+}
+
+/// Says that the response for `path` is the file at `versioned_path`. The link is relative, so it holds for any path of the route.
+pub(crate) fn set_content_location(headers: &mut HeaderMap, path: &str, versioned_path: &str) {
+    let to_mirror = "../".repeat(path.matches('/').count());
+    set_header(headers, CONTENT_LOCATION, format!("{to_mirror}{versioned_path}"));
 }
 
 /// Whether the query looks like a signature that grants access to the resource.

@@ -120,6 +120,9 @@ impl<'a> EntryFetch<'a> {
             {
                 return Ok(not_modified(request_etag));
             }
+            if kept.is_kept_and_mutable() {
+                kept.guard_mutable_file(&mut stored_headers).boxed().await;
+            }
         }
         kept.refuse_web_page(followed.response.status(), &stored_headers).await?;
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {

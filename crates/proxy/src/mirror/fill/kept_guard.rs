@@ -5,6 +5,8 @@
 //! | may read the kept file | the kept file |
 //! | has no proof for it, or the file is lost | the service's bytes, which are not stored if they contradict a record |
 //!
+//! If the service is expected to replace a file, as with the asset of a release, all clients get its bytes, which are not stored.
+//!
 //! A commit cannot change, so for all clients a hub that contradicts a kept one has failed. Neither can a path with a digest, so its
 //! name entry goes on leading to the kept blob.
 mod web_page;
@@ -13,7 +15,7 @@ use http::header::{CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Digest, HubQuery, HubRequest};
+use straightway_mirrors::{Digest, FreshnessClass, HubQuery, HubRequest};
 
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::fields::forbid_storing;
@@ -104,6 +106,34 @@ impl KeptGuard<'_> {
             headers.remove(ETAG);
         }
         Ok(false)
+    }
+
+    /// Whether the request is for a kept plain file that its service may replace.
+    pub(super) fn is_kept_and_mutable(&self) -> bool {
+        let Some(preset) = self.request.preset() else { return false };
+        self.mirror_request.class() == FreshnessClass::Revalidate
+            && preset.family().plain_files().is_some()
+            && preset.subject(&self.mirror_request.located.place).is_some()
+            && self.reader.entries.store.is_kept_anywhere(self.request.key())
+    }
+
+    /// Lets the service's response for such a file pass to its client without replacing the recorded bytes. Only a command that keeps the
+    /// file again replaces them, and a repair must bring the same ones.
+    pub(super) async fn guard_mutable_file(&self, headers: &mut HeaderMap) {
+        let Self { reader, request, mirror_request, .. } = *self;
+        let place = &mirror_request.located.place;
+        let Some(records) = RecordReader::load(*reader, place).await else {
+            return forbid_storing(headers);
+        };
+        let Some((_, file)) = records.kept_file(place) else { return };
+        if request.is_warming() && records.source.is_leased_through(request.key(), &request.route) {
+            return;
+        }
+        if request.is_warming() && !is_other_file(headers, file) && !self.is_stored_whole().await {
+            set_header(headers, DIGEST_HEADER, file.digest.to_string());
+        } else {
+            forbid_storing(headers);
+        }
     }
 
     /// As [`Self::guard_kept_file`], for the name entry of a blob. With another `ETag` of the service, a new entry would not open the blob.

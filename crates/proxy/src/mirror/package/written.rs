@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use http::header::{CACHE_CONTROL, CONTENT_LOCATION, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{ArtifactRecord, Audience, RecordReason, RecordedFile};
@@ -27,6 +27,7 @@ use super::made_pages::PageSource;
 use crate::cache::response::ProxyResponse;
 use crate::clock::now_ms;
 use crate::logged::LoggedResult as _;
+use crate::mirror::entries::fields::set_content_location;
 use crate::mirror::entries::{CacheableResult, RecordReader, ResultCache, TableCache};
 use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::responses::{local_response, to_stale_response};
@@ -117,8 +118,8 @@ impl WrittenIndexes<'_> {
                 let file = records.locate(path)?;
                 let mut response =
                     records.public_file(&file, request.method.clone(), headers).await?;
-                let location = format!("{}{path}", request.route_path());
-                set_header(response.head.headers_mut(), CONTENT_LOCATION, location);
+                let requested_path = self.lookup.mirror_request.path();
+                set_content_location(response.head.headers_mut(), requested_path, path);
                 Some(self.lookup.mark_as_substitute(response))
             }
             Answer::Checksum(path, algorithm) => {

@@ -1,1 +1,2 @@
+mod carry;
 mod preset;

@@ -1,4 +1,3 @@
-
 use crate::tests::table::{CHANGING_FILE, PASSED, assert_kind};
 
 #[test]
