@@ -26,6 +26,8 @@ pub enum RecordKind {
     Apt,
     /// The assets and source archives of GitHub's releases.
     GitHub,
+    /// Packages of conda's channels.
+    Conda,
 }
 
 /// How help and messages show the names that begin with one prefix.
@@ -78,6 +80,7 @@ impl RecordKind {
         Maven => ("maven", "GROUP:ARTIFACT", ""),
         Apt => ("apt", "PACKAGE", ""),
         GitHub => ("github", "OWNER/REPOSITORY", ""),
+        Conda => ("conda", "CHANNEL/PACKAGE", ""),
     }
 
     /// How many kinds every release with records knows.

@@ -50,6 +50,7 @@ impl RecordKind {
             Self::Maven => &maven::preset::Maven,
             Self::Apt => &apt::preset::Apt,
             Self::GitHub => &github::preset::GitHub,
+            Self::Conda => &conda::preset::Conda,
         }
     }
 
@@ -65,6 +66,7 @@ impl RecordKind {
             Self::Maven => &PlainRules(&maven::preset::Maven),
             Self::Apt => &PlainRules(&apt::preset::Apt),
             Self::GitHub => &PlainRules(&github::preset::GitHub),
+            Self::Conda => &PlainRules(&conda::preset::Conda),
         }
     }
 

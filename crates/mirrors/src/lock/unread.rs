@@ -9,6 +9,8 @@ const MAKE_NPM_LOCK_ADVICE: &str = "make a lock with `npm install --package-lock
 const GIVE_GO_SUM_ADVICE: &str = "give the go.sum that `go mod tidy` writes";
 const MAKE_SUMS_ADVICE: &str = "build with `mvn -Dmaven.repo.local=EMPTY_FOLDER`, and give the output of `find . -type f -exec sha256sum {} +` in that folder";
 const MAKE_VERIFICATION_ADVICE: &str = "build with `gradle --gradle-user-home EMPTY_FOLDER --write-verification-metadata sha256`, and give gradle/verification-metadata.xml";
+const MAKE_PIXI_LOCK_ADVICE: &str = "make a lock with `pixi lock`";
+const LIST_URLS_ADVICE: &str = "list the URLs with `conda list --explicit --md5`";
 const USE_CLIENT_ADVICE: &str = "install once through the node, which then has the files";
 
 /// A detection table with rows of `(markers, format name, advice for the user)`. The first row whose markers all occur in the file wins.
@@ -39,18 +41,26 @@ const JSON_FORMATS: Formats = &[
 /// Detects unsupported non-JSON lock formats. Each marker is a line prefix that never occurs in a name list or a requirements file.
 const LINE_FORMATS: Formats = &[
     (&["[metadata]", "lock_version"], "PDM's pdm.lock", "convert it with `pdm export`"),
+    (&["[workspace]", "channels"], "pixi.toml", MAKE_PIXI_LOCK_ADVICE),
+    (&["[project]", "channels"], "a manifest of pixi", MAKE_PIXI_LOCK_ADVICE),
     (&["[package]"], "Cargo.toml", "make a lock with `cargo generate-lockfile`"),
     (&["[packages]"], "a Pipfile", "convert it with `pipenv requirements --hash`"),
     (&["[tool.poetry"], "a pyproject.toml", "make a lock with `poetry lock`"),
     (&["[project]"], "a pyproject.toml", "make a lock with `uv lock` or `poetry lock`"),
-    (&["environments:", "packages:"], "pixi.lock", USE_CLIENT_ADVICE),
-    (&["metadata:", "package:"], "conda-lock.yml", USE_CLIENT_ADVICE),
     (&["shrinkwrapVersion:"], "the shrinkwrap.yaml of pnpm 2 or earlier", GIVE_LOCK_ADVICE),
     (&["packages:", "sdks:"], "Dart's pubspec.lock", GIVE_LOCK_ADVICE),
     (&["dependencies:", "digest:"], "Helm's Chart.lock", USE_CLIENT_ADVICE),
-    (&["dependencies:", "- "], "conda's environment.yml", USE_CLIENT_ADVICE),
-    (&["@EXPLICIT"], "a list of conda packages", USE_CLIENT_ADVICE),
-    (&["# $ conda create", "# platform:"], "a list of conda packages", USE_CLIENT_ADVICE),
+    (
+        &["dependencies:", "- "],
+        "conda's environment.yml",
+        "make a lock with `conda-lock`, or list an installed environment with `conda list --explicit --md5`",
+    ),
+    (
+        &["# $ conda create", "# platform:"],
+        "a list of conda packages without URLs",
+        LIST_URLS_ADVICE,
+    ),
+    (&["# packages in environment at"], "the table of `conda list`", LIST_URLS_ADVICE),
     (&["GEM", "specs:"], "Bundler's Gemfile.lock", GIVE_LOCK_ADVICE),
     (&["deb http"], "apt's sources.list", APT_ADVICE),
     (&["deb ["], "apt's sources.list", APT_ADVICE),

@@ -6,9 +6,12 @@ use straightway_mirrors::package::describe_package;
 use straightway_mirrors::record::RecordKind::{Npm, PyPi};
 use straightway_mirrors::record::image::{referrer_list, tags_in};
 use straightway_mirrors::record::{
-    ArtifactRecord, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordKind, description_in,
+    ArtifactRecord, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordKind, RecordedFile,
+    description_in,
 };
-use straightway_mirrors::{Audit, ListedFile, ReleaseDate, TableRow, find_preset};
+use straightway_mirrors::{
+    Algorithm, Audit, Digest, ListedFile, ReleaseDate, TableRow, find_preset,
+};
 use straightway_testing::{CountingAllocator, peak_bytes};
 
 use crate::packing::tar_gz_of;
@@ -210,4 +213,33 @@ fn large_documents_of_a_hub_are_read() {
     let entry = |number| format!(r#"{{"type":"file","oid":"{oid}","size":1,"path":"{number}"}}"#);
     let page = format!("[{}]", repeated(4 * MIB, entry));
     assert!(ListedFile::parse_page(page.as_bytes()).unwrap().len() > 40_000);
+}
+
+#[test]
+fn the_rows_of_a_large_conda_index_are_found_in_little_memory() {
+    let description = "text ".repeat(200);
+    let rows = repeated(40 * MIB, |number| {
+        format!(
+            r#""p{number}-1-0.conda":{{"name":"p{number}","version":"1","about":"{description}"}}"#
+        )
+    });
+    let text = format!(r#"{{"packages.conda":{{{rows}}}}}"#);
+    let mut packed = Some(zstd::encode_all(text.as_bytes(), 1).unwrap());
+    let mut record = ArtifactRecord::new(RecordKind::Conda, "a".into(), "1".into());
+    // The last of the files is not in the index, so all of that is read.
+    record.files.extend((0..=300).map(|number| {
+        let name =
+            format!("noarch/p{}-1-0.conda", if number == 300 { 999_999 } else { number * 100 });
+        RecordedFile::new(name, 1, Digest::zero(Algorithm::Sha256))
+    }));
+    let paths = record.files.iter().map(|file| file.name.clone()).collect();
+    let stored = ["noarch/repodata.json.zst".to_owned()].into();
+    let peak = peak_bytes(|| {
+        let kind = RecordKind::Conda.family().plain_files().unwrap();
+        kind.find_rows(&paths, &stored, &mut |_| Some(Box::new(Cursor::new(packed.take()?))))(
+            &mut record,
+        );
+    });
+    assert!(peak < 4 * MIB as u64, "{peak}");
+    assert_eq!(record.files.iter().flat_map(|file| &file.rows).count(), 300);
 }

@@ -1,10 +1,13 @@
 //! The preset for conda channels. Package digests are not verified, because the index that lists them is too large to search for each
 //! package.
+use super::paths::PackageFileName;
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::RepodataFormat;
+use crate::kind::RecordKind;
 use crate::path::{file_name, parent, percent_decode};
-use crate::preset::{Family, PackageKind, Preset, PresetInfo, UpstreamLocation};
+use crate::preset::locks::reader::LockReader;
+use crate::preset::{Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -29,6 +32,22 @@ const CHANNEL_PATH_MARKERS: [&str; 9] = [
 pub(crate) struct Conda;
 
 impl PackageKind for Conda {
+    fn stored_kind(&self) -> Option<RecordKind> {
+        Some(RecordKind::Conda)
+    }
+
+    fn locks(&self) -> &'static [LockReader] {
+        super::lock::READERS
+    }
+
+    fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
+        Some(&Self)
+    }
+
+    fn version_order(&self, versions: &[&str]) -> Vec<usize> {
+        super::version::order(versions)
+    }
+
     /// The token follows `/t/`. A URL that does not look like conda's has none, because `/t/` can also be an ordinary folder, as in
     /// Debian's pool.
     fn split_at_token<'a>(&self, url: &'a str) -> Option<(&'a str, &'a str)> {
@@ -115,10 +134,7 @@ impl Preset for Conda {
         let mut segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let file = segments.pop()?;
         let platform = segments.pop().unwrap_or_default();
-        let stem = file.strip_suffix(".conda").or_else(|| file.strip_suffix(".tar.bz2"))?;
-        let mut parts = stem.rsplitn(3, '-').skip(1);
-        let version = parts.next()?;
-        let package = parts.next()?;
+        let PackageFileName { package, version, .. } = PackageFileName::parse(file)?;
         let channel = match &segments[..] {
             ["t", _, channel @ ..] | channel => channel,
         };

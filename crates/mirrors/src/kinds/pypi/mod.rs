@@ -3,7 +3,7 @@ mod head;
 mod installer;
 mod installs;
 mod link;
-mod lock;
+pub(super) mod lock;
 mod marker;
 mod metadata;
 pub(crate) mod names;

@@ -119,8 +119,6 @@ fn another_format_is_named() {
     assert_refused(r#"{ "lockfileVersion": 1, "nodes": {}, "edges": {} }"#, "vlt-lock.json");
     assert_refused(r#"{ "_meta": {}, "default": {} }"#, "Pipfile.lock");
     assert_refused("[metadata]\nlock_version = '4.5'", "pdm.lock");
-
-    assert_refused("version: 6\nenvironments:\npackages:", "pixi.lock");
     assert_refused("name: app\ndependencies:\n- pip:\n  - a==1", "environment.yml");
     assert_refused(
         "[package]",

@@ -1,3 +1,5 @@
-//! conda's paths and indexes.
+//! conda's paths, indexes and locks.
+mod lock;
+mod plain;
 mod preset;
 mod repodata;

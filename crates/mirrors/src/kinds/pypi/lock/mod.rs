@@ -9,6 +9,7 @@ mod tests;
 mod uv;
 pub(super) mod wheels;
 
+pub(crate) use self::names::{index_of_file, version_of};
 use crate::preset::locks::reader::LockReader;
 
 /// Poetry's reader comes after that of `pylock.toml`, because both formats have the key `lock-version`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::names::version_of;
+use super::names::{index_of_file, version_of};
 use crate::kinds::pypi::marker::matching_machines;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
@@ -80,7 +80,7 @@ impl Package {
         let version = self.version.clone().or_else(|| version_of(&first_archive.file_name()));
         let mut package =
             LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), target_machines)?;
-        let inferred_index = first_archive.index().filter(|_| self.index.is_none());
+        let inferred_index = index_of_file(&first_archive.url).filter(|_| self.index.is_none());
         package.is_index_inferred = inferred_index.is_some();
         package.indexes.extend(inferred_index);
         package.indexes.push(index_url(self.index.as_deref().unwrap_or_default()));
@@ -99,14 +99,6 @@ impl Package {
 }
 
 impl Archive {
-    /// The index that usually lists a file at this URL. pip writes no `index` into its locks.
-    fn index(&self) -> Option<String> {
-        let url = strip_url_secrets(&self.url)?;
-        let (root, _) =
-            ["/-/", "/packages/", "/files/"].iter().find_map(|folder| url.split_once(folder))?;
-        Some(format!("{root}/simple/"))
-    }
-
     fn file_name(&self) -> String {
         file_name(self.name.as_deref().unwrap_or(&self.url))
     }
