@@ -8,56 +8,66 @@ use super::version::VersionKey;
 use crate::checksum::ChecksumAlgorithm;
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::{IndexInputs, WrittenDocument, WrittenDocuments, WrittenIndex};
-use crate::record::encoded_path;
+use crate::record::{ArtifactRecord, encoded_path};
 
-/// The artifact whose documents include `path`.
+/// Each file forms an index with its checksums, so that the stored checksums of a file without a record stay served.
 pub(super) fn index_of(path: &str) -> Option<WrittenIndex> {
     let path = percent_decode(path);
-    let main_file = split_checksum(&path).map(|(main_file, _)| main_file);
-    let folder = if file_name(main_file.unwrap_or(&path)) == METADATA {
-        parent(&path)
+    let checked_file = split_checksum(&path).map(|(main_file, _)| main_file);
+    let main_file = checked_file.unwrap_or(&path);
+    let folder = if file_name(main_file) == METADATA {
+        parent(main_file)
     } else {
-        parent(parent(main_file?).strip_suffix('/')?)
+        parent(parent(checked_file?).strip_suffix('/')?)
     };
     let package = coordinates(folder.strip_suffix('/')?)?;
-    Some(WrittenIndex { folder: encoded_path(folder), package: Some(package) })
+    Some(WrittenIndex { folder: encoded_path(main_file), package: Some(package) })
 }
 
 pub(super) fn write(index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
-    let (group, artifact) = index.package.as_deref()?.rsplit_once(':')?;
-    let folder = percent_decode(&index.folder);
-    let mut documents = WrittenDocuments::new();
-    let mut versions = Vec::new();
-    for record in inputs.records {
-        for file in &record.files {
-            let encoded_path = record.path_of(file);
-            let path = percent_decode(&encoded_path);
-            // The folders `a.b/` and `a/b/` give the same name.
-            if !path.starts_with(&*folder) {
-                continue;
-            }
-            for (algorithm, extension) in ChecksumAlgorithm::EXTENSIONS {
-                let checksum = WrittenDocument::Checksum(encoded_path.clone(), algorithm);
-                documents.insert(format!("{path}.{extension}"), checksum);
-            }
-            // A build fetches only the POM of a version that loses a conflict. A range must not choose such a version.
-            if is_released(&encoded_path) && (!is_description(&path) || is_standalone_pom(file)) {
-                versions.push(record.version.as_str());
-            }
-        }
+    let path = percent_decode(&index.folder);
+    if file_name(&path) != METADATA {
+        let mut recorded_paths = inputs
+            .records
+            .iter()
+            .flat_map(|record| record.files.iter().map(|file| record.path_of(file)));
+        let file_path = recorded_paths.find(|other| percent_decode(other) == path)?;
+        return Some(checksum_files(&path, |algorithm| {
+            WrittenDocument::Checksum(file_path.clone(), algorithm)
+        }));
     }
+    let (group, artifact) = index.package.as_deref()?.rsplit_once(':')?;
+    let listed_records = inputs.records.iter().filter(|record| is_listed(record, parent(&path)));
+    let mut versions: Vec<_> = listed_records.map(|record| record.version.as_str()).collect();
     versions.sort_by_cached_key(|version| (VersionKey::of(version), *version));
     versions.dedup();
-    if let Some(xml) = metadata_xml(group, artifact, &versions, inputs.changed_ms) {
-        for (algorithm, extension) in ChecksumAlgorithm::EXTENSIONS {
-            let body = algorithm.hex_of(xml.as_bytes()).into_bytes();
-            let checksum = WrittenDocument::Bytes { content_type: "text/plain", body };
-            documents.insert(format!("{folder}{METADATA}.{extension}"), checksum);
-        }
-        let metadata = WrittenDocument::Bytes { content_type: "text/xml", body: xml.into_bytes() };
-        documents.insert(format!("{folder}{METADATA}"), metadata);
-    }
-    (!documents.is_empty()).then_some(documents)
+    let body = metadata_xml(group, artifact, &versions, inputs.changed_ms)?.into_bytes();
+    let mut documents = checksum_files(&path, |algorithm| WrittenDocument::Bytes {
+        content_type: "text/plain",
+        body: algorithm.hex_of(&body).into_bytes(),
+    });
+    documents.insert(path.into_owned(), WrittenDocument::Bytes { content_type: "text/xml", body });
+    Some(documents)
+}
+
+fn checksum_files(
+    path: &str,
+    document_of: impl Fn(ChecksumAlgorithm) -> WrittenDocument,
+) -> WrittenDocuments {
+    let files = ChecksumAlgorithm::EXTENSIONS
+        .map(|(algorithm, extension)| (format!("{path}.{extension}"), document_of(algorithm)));
+    files.into()
+}
+
+/// Whether a range may choose this version of the artifact in `folder`. A build fetches only the POM of a version that loses a conflict.
+fn is_listed(record: &ArtifactRecord, folder: &str) -> bool {
+    record.files.iter().any(|file| {
+        let path = record.path_of(file);
+        // The folders `a.b/` and `a/b/` give the same name.
+        percent_decode(&path).starts_with(folder)
+            && is_released(&path)
+            && (!is_description(&path) || is_standalone_pom(file))
+    })
 }
 
 /// Lists `versions`, which are in ascending order. Returns `None` if there are none.

@@ -84,7 +84,14 @@ fn an_unlisted_version_has_its_checksums() {
         documents["org/acme/lib/1+2/lib-1+2.pom.sha512"],
         WrittenDocument::Checksum(pom.to_owned(), ChecksumAlgorithm::Sha512)
     );
-    for other in [pom, "org.acme/lib/maven-metadata.xml", "maven-metadata.xml", "a.sha1"] {
+    for other in [
+        pom,
+        METADATA,
+        "org/acme/lib/1+2/lib-1+2.jar.sha1",
+        "org.acme/lib/maven-metadata.xml",
+        "maven-metadata.xml",
+        "a.sha1",
+    ] {
         assert_eq!(write(other, &records), None, "{other}");
     }
 }
@@ -116,7 +123,7 @@ proptest! {
         parts in vec(select(vec!["<project>", "</project>", "<packaging>", "</packaging>", "pom", "<a>", "</a>", "<!--", "&", "<"]), 0..9),
     ) {
         let pom = parts.concat();
-        let documents = write(METADATA, &[record("1", pom.as_bytes(), &[])]).unwrap();
-        prop_assert!(!documents.contains_key(METADATA) || pom.contains("<packaging>pom</packaging>"));
+        let documents = write(METADATA, &[record("1", pom.as_bytes(), &[])]);
+        prop_assert!(documents.is_none() || pom.contains("<packaging>pom</packaging>"));
     }
 }
