@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::paths::{extension_of, is_description};
-use crate::path::{parent, percent_decode};
+use crate::path::percent_decode;
 use crate::preset::locks::package::LockedPackage;
 use crate::preset::{FetchPlan, FetchStep, PlannedFile, ReadDocuments, SelectError, WantedVersion};
 use crate::record::{encoded_path, is_safe_path, parse_bounded};
@@ -59,11 +59,12 @@ pub(super) fn plan(
     let mut files = BTreeMap::new();
     for name in package.files.keys() {
         let path = match module.url_of(name, package) {
-            Some(url) => resolve(&package.folder, url).ok_or_else(|| {
-                unusable(format!(
-                    "has {name} outside the folder of its artifact; carry it separately"
-                ))
-            })?,
+            Some(url) if is_safe_path(&url) && !url.contains('/') => path_of(&url),
+            Some(_) => {
+                return Err(unusable(format!(
+                    "has {name} in another folder; take that file out of a copy of the lock, and keep it by its path"
+                )));
+            }
             None => path_of(name),
         };
         let hashes = package.lock_hashes_of(name);
@@ -86,30 +87,19 @@ pub(super) fn plan(
         files.entry(path).or_insert(file);
     }
     let mut files: Vec<_> = files.into_values().collect();
-    files.sort_by_key(|file| (file.is_optional, !file.path.starts_with(&package.folder)));
+    files.sort_by_key(|file| file.is_optional);
     Ok(FetchStep::Fetch(FetchPlan { files }))
 }
 
 impl Module {
     /// Variants may have different files of the same name, so the lock's hash decides between them.
-    fn url_of(&self, name: &str, package: &LockedPackage) -> Option<&str> {
+    fn url_of(&self, name: &str, package: &LockedPackage) -> Option<String> {
         let digests = package.digests_of(name);
         let is_locked = |file: &VariantFile| {
             digests.iter().any(|digest| file.sha256.as_ref() == Some(&digest.hex()))
         };
         let files = self.variants.iter().flat_map(|variant| &variant.files);
         let file = files.filter(|file| file.name == name).min_by_key(|file| !is_locked(file))?;
-        Some(&file.url)
+        Some(percent_decode(file.url.trim_start_matches("./")).into_owned())
     }
-}
-
-/// The path to which `url` leads from a version's `folder`. It may be a file of another version, as between the flavours of Guava.
-fn resolve(folder: &str, url: &str) -> Option<String> {
-    let url = percent_decode(url);
-    let (base, rest, slash_count) = match url.strip_prefix("../") {
-        Some(rest) => (parent(folder.trim_end_matches('/')), rest, 1),
-        None => (folder, url.trim_start_matches("./"), 0),
-    };
-    let is_file_of_version = is_safe_path(rest) && rest.matches('/').count() == slash_count;
-    is_file_of_version.then(|| format!("{base}{}", encoded_path(rest)))
 }

@@ -1,13 +1,14 @@
 //! Reads Gradle's `verification-metadata.xml`.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quick_xml::Reader;
 use quick_xml::XmlVersion;
 use quick_xml::events::{BytesStart, Event};
 
 use super::{Coordinates, FileHashes, hash_from_hex};
+use crate::kinds::maven::paths::extension_of;
 use crate::preset::locks::machine::TargetMachine;
-use crate::preset::locks::package::ParsedLockFile;
+use crate::preset::locks::package::{ParsedLockFile, check_count};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::content_lines;
 
@@ -26,9 +27,10 @@ pub(super) const READER: LockReader = LockReader {
 };
 
 /// The state between two elements.
-struct Parser<'a> {
-    machines: &'a [TargetMachine],
+#[derive(Default)]
+struct Parser {
     lock: ParsedLockFile,
+    versions: BTreeMap<Coordinates, FileHashes>,
     /// The open `<component>`.
     component: Option<Coordinates>,
     files: FileHashes,
@@ -41,14 +43,7 @@ struct Parser<'a> {
 fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
-    let mut parser = Parser {
-        machines,
-        lock: ParsedLockFile::default(),
-        component: None,
-        files: FileHashes::new(),
-        file_name: None,
-        omissions: BTreeSet::new(),
-    };
+    let mut parser = Parser::default();
     let mut element_name = String::new();
     loop {
         let outcome = match reader.read_event() {
@@ -77,11 +72,14 @@ fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String
             format!("line {}: {reason}", line_ends.count() + 1)
         })?;
     }
+    for (coordinates, files) in parser.versions {
+        coordinates.add_to(&mut parser.lock, files, machines, true)?;
+    }
     parser.lock.warnings.extend(parser.omissions.into_iter().map(str::to_owned));
     Ok(parser.lock)
 }
 
-impl Parser<'_> {
+impl Parser {
     fn open(&mut self, element: &BytesStart<'_>) -> Result<(), String> {
         match element.local_name().into_inner() {
             "trust" | "trusted-key" => {
@@ -114,23 +112,38 @@ impl Parser<'_> {
     }
 
     fn close_component(&mut self) -> Result<(), String> {
-        let mut files = std::mem::take(&mut self.files);
+        let files = std::mem::take(&mut self.files);
         let Some(component) = self.component.take() else { return Ok(()) };
         // An IDE makes Gradle fetch its own sources, which no Maven repository has.
-        if files.is_empty() || component.group == "gradle" {
+        if component.group == "gradle" {
             return Ok(());
         }
         if files.contains_key(&format!("ivy-{}.xml", component.version)) {
             return self.lock.warn_skipped(&component.label(), "an Ivy repository");
         }
-        for hashes in files.values_mut() {
+        let has_module = files.keys().any(|name| extension_of(name) == "module");
+        for (name, mut hashes) in files {
             let is_used = |algorithm: &&str| hashes.iter().any(|hash| hash.starts_with(algorithm));
             if let Some(algorithm) = PREFERRED_ALGORITHMS.into_iter().find(is_used) {
                 hashes.retain(|hash| hash.starts_with(algorithm));
             }
+            let mut owner = component.clone();
+            if has_module && let Some(version) = other_flavour(&component, &name) {
+                owner.version = version;
+            }
+            self.versions.entry(owner).or_default().insert(name, hashes);
         }
-        component.add_to(&mut self.lock, files, self.machines, true)
+        check_count(self.versions.len())
     }
+}
+
+/// The version that has the file `name`, if that is another flavour of `component`. The `.module` of Guava's `33.0-android` leads to
+/// `../33.0-jre/guava-33.0-jre.jar`.
+fn other_flavour(component: &Coordinates, name: &str) -> Option<String> {
+    let (number, flavour) = component.version.rsplit_once('-')?;
+    let rest = name.strip_prefix(&format!("{}-{number}-", component.artifact))?;
+    let other = rest.split(['-', '.']).next()?;
+    (!rest.starts_with(flavour)).then(|| format!("{number}-{other}"))
 }
 
 fn attribute(element: &BytesStart<'_>, name: &str) -> Result<String, String> {

@@ -17,7 +17,7 @@ pub(super) const READERS: &[LockReader] = &[sums::READER, gradle::READER];
 type FileHashes = BTreeMap<String, Vec<String>>;
 
 /// Names one version.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Coordinates {
     group: String,
     artifact: String,

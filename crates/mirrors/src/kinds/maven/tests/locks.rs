@@ -168,12 +168,7 @@ fn a_plan_has_the_files_that_gradle_requests() {
         plan(&lock.packages[0], &namesakes).unwrap(),
         ["org/acme/lib/1.0/lib-1.0.jar", module, pom]
     );
-    assert_eq!(
-        plan(&lock.packages[0], &json!([variant("../0.9/lib-0.9.jar", "c")])).unwrap(),
-        [module, "org/acme/lib/0.9/lib-0.9.jar", pom]
-    );
-    for url in ["../../a/a.jar", "%2E%2E/%2E%2E/a.jar", "/a.jar", "http://other.example/a.jar", ""]
-    {
+    for url in ["../2/a.jar", "%2E%2E/%2E%2E/a.jar", "/a.jar", "http://other.example/a.jar", ""] {
         assert!(plan(&lock.packages[0], &json!([variant(url, "a")])).is_err(), "{url}");
     }
     assert!(plan(&lock.packages[0], &json!(7)).is_err());
@@ -182,6 +177,18 @@ fn a_plan_has_the_files_that_gradle_requests() {
         ["jar", "jar.asc?", "module?", "pom?"]
             .map(|ending| format!("org/acme/signed/1%2B2/signed-1%2B2.{ending}"))
     );
+}
+
+#[test]
+fn a_file_of_another_flavour_belongs_to_that_version() {
+    let lock = parse(
+        "<verification-metadata><component group='g' name='lib' version='1-android'>
+           <artifact name='lib-1-android.module'/><artifact name='lib-1-android-sources.jar'/><artifact name='lib-1-jre.jar'/>
+         </component></verification-metadata>",
+    );
+    assert_eq!(lock.packages[0].files.len(), 2);
+    assert_eq!(lock.packages[1].name.to_string(), "maven:g:lib@1-jre");
+    assert_eq!(files(&lock)[2], "g/lib/1-jre/lib-1-jre.jar ");
 }
 
 proptest! {
