@@ -207,10 +207,8 @@ pub(super) fn verify(
         let package_records = by_name.get(&group_of(package.name.kind, &package.name.repository));
         let package_records = || package_records.into_iter().flatten();
         let versions = package.versions_among(package_records().map(|record| &*record.version));
-        // The selection has checked the names, and the lock has no hash for a file that it names by a tag or in another way.
-        if package.has_unnamed_files
-            || versions.is_empty() && recorded_tag(package.name.kind).is_some()
-        {
+        // The selection has checked the names, and the lock has no hash for a file that it names by a tag.
+        if versions.is_empty() && recorded_tag(package.name.kind).is_some() {
             continue;
         }
         let files = package_records()
@@ -234,7 +232,6 @@ fn needed_file_indices(package: &LockedPackage, artifact: &Artifact) -> Result<V
     indices.retain(|index| is_in_folder(package, &files[*index]));
     if package.has_unnamed_files {
         indices.retain(|index| files[*index].missing.is_none());
-        return if indices.is_empty() { Err("is not stored".to_owned()) } else { Ok(indices) };
     }
     let offered_files: Vec<_> =
         indices.iter().map(|index| (&*files[*index].name, files[*index].digest.as_ref())).collect();

@@ -256,6 +256,9 @@ impl LockedPackage {
     /// # Errors
     /// A file that the lock lists is absent or has another hash, or a machine gets no file.
     pub fn select_files(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
+        if self.has_unnamed_files {
+            return self.check_renamed_files(offered).map(|()| vec![true; offered.len()]);
+        }
         let locked_files: Vec<_> = self.files.keys().map(String::as_str).collect();
         let mut missing_files =
             locked_files.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
@@ -294,6 +297,22 @@ impl LockedPackage {
                 && (self.is_known_allowed(*file) || !self.is_optional(file.0, &needed_names))
         };
         Ok(offered.iter().map(is_selected).collect())
+    }
+
+    /// Looks for each of the lock's files by its extension and hash, because it may be offered under another name.
+    fn check_renamed_files(&self, offered: &[OfferedFile<'_>]) -> Result<(), String> {
+        for name in self.files.keys() {
+            let is_this_file = |(other, digest): &OfferedFile<'_>| {
+                other.rsplit('.').next() == name.rsplit('.').next()
+                    && self.may_match((name, *digest))
+            };
+            if !offered.iter().any(is_this_file) {
+                return Err(format!(
+                    "lacks {name}, or has another hash for it than the lock allows"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether `file` may be missing without causing an error, if the `selected_files` are present.

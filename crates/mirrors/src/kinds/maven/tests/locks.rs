@@ -191,6 +191,20 @@ fn a_file_of_another_flavour_belongs_to_that_version() {
     assert_eq!(files(&lock)[2], "g/lib/1-jre/lib-1-jre.jar ");
 }
 
+#[test]
+fn an_export_finds_a_renamed_file_by_its_hash() {
+    let package = &parse(VERIFICATION).packages[0];
+    let [locked, other] =
+        ["b", "c"].map(|digit| format!("sha256:{}", digit.repeat(64)).parse().unwrap());
+    let select = |jar| {
+        package.select_files(&[("lib-1.0.module", Some(&locked)), ("lib-1.0.pom", None), jar])
+    };
+    assert_eq!(select(("lib-1.0.jar", Some(&locked))), Ok(vec![true; 3]));
+    for jar in [("lib-1.0.jar", Some(&other)), ("lib-1.0.pom.asc", None)] {
+        assert!(select(jar).unwrap_err().starts_with("lacks lib-metadata-1.0.jar"));
+    }
+}
+
 proptest! {
     #[test]
     fn all_tools_give_the_same_lock(
