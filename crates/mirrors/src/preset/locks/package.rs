@@ -104,13 +104,18 @@ pub trait BuildRules: Sync {
 
 impl ParsedLockFile {
     /// Computes a digest of all pinned names and versions and stores it in each package. The digest identifies the lock file regardless of
-    /// entry order, format and addresses. Plain files count by their names, because two locks may pin other builds of the same versions.
+    /// entry order, format and addresses. Plain files count by their names and hashes, because two locks may pin other builds of the same
+    /// versions, or other bytes of the same name in another channel.
     pub(crate) fn with_digest(mut self) -> Self {
         let mut names = BTreeSet::new();
         for LockedPackage { name, files, .. } in &self.packages {
             names.insert(name.to_string());
             if name.kind.family().plain_files().is_some() {
-                names.extend(files.keys().map(|file| format!("{name} {file}")));
+                names.extend(
+                    files
+                        .iter()
+                        .map(|(file, hashes)| format!("{name} {file} {}", hashes.join(" "))),
+                );
             }
         }
         let digest = names

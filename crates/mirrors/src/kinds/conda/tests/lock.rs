@@ -230,6 +230,13 @@ fn the_owner_of_a_lock_depends_on_its_files_and_not_on_its_addresses() {
     let first = owner("https://c.example/team/noarch/a-1-0.conda");
     assert_eq!(first, owner("http://node:8080/conda/team/noarch/a-1-0.conda"));
     assert_ne!(first, owner("https://c.example/team/noarch/a-1-1.conda"));
+    let in_label = |label: &str, digit: &str| {
+        owner(&format!(
+            "https://c.example/team/label/{label}/noarch/a-1-0.conda#{}",
+            digit.repeat(32)
+        ))
+    };
+    assert_ne!(in_label("dev", "1"), in_label("main", "2"));
 }
 
 #[test]
