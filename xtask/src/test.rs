@@ -359,6 +359,8 @@ const FUZZ: &[&str] = &[
     "presets",
     "bundle",
     "package",
+    "locks",
+    "repodata",
     "s3",
 ];
 const FUZZ_SECONDS: u32 = 4;
