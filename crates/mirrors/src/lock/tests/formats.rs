@@ -126,7 +126,7 @@ fn another_format_is_named() {
     );
     assert_refused(
         "PODS:",
-        "give requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml, yarn.lock, Cargo.lock",
+        "requirements with exact versions, uv.lock, pylock.toml, poetry.lock, package-lock.json, pnpm-lock.yaml, yarn.lock, Cargo.lock",
     );
     assert_refused("services:\n  web: {}", "YAML");
     assert_refused("<a href='http://login.example'>", "HTML");
