@@ -2,9 +2,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use percent_encoding::percent_decode_str;
+use straightway_mirrors::Preset;
 use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
 use straightway_mirrors::record::ArtifactRecord;
-use straightway_mirrors::{ArtifactName, Preset};
 
 use crate::error::KeepError;
 use crate::package::versions::recorded_tag;
@@ -102,24 +102,16 @@ fn in_named_folder<'v>(
     versions: &[(&'v str, usize)],
     stored_artifacts: &[Artifact],
 ) -> Vec<(&'v str, usize)> {
-    let name = package.name.repository.to_ascii_lowercase();
+    let repository_at = |index: usize| &stored_artifacts[index].name.repository;
     let mut versions = versions.to_vec();
     versions.retain(|(_, index)| {
-        let artifact = &stored_artifacts[*index];
-        let repository = artifact.name.repository.to_ascii_lowercase();
-        repository
-            .strip_suffix(&name)
-            .is_some_and(|rest| rest.is_empty() || rest.ends_with(['/', '.']))
-            && artifact.files.iter().any(|file| is_in_folder(package, file))
+        package.name.ends(repository_at(*index))
+            && stored_artifacts[*index].files.iter().any(|file| is_in_folder(package, file))
     });
-    if versions.iter().any(|(_, index)| stored_artifacts[*index].name == versionless(package)) {
-        versions.retain(|(_, index)| stored_artifacts[*index].name == versionless(package));
+    if versions.iter().any(|(_, index)| *repository_at(*index) == package.name.repository) {
+        versions.retain(|(_, index)| *repository_at(*index) == package.name.repository);
     }
     versions
-}
-
-fn versionless(package: &LockedPackage) -> ArtifactName {
-    ArtifactName { version: None, ..package.name.clone() }
 }
 
 /// Whether `file` lies where a lock of plain files says. Two channels or labels may have other bytes under one name.

@@ -9,6 +9,7 @@ use straightway_mirrors::{ArtifactName, Family, HubRequest, is_commit};
 
 use super::views::versions_of;
 use crate::ledger::tag_owner;
+use crate::package::versions::recorded_tag;
 use crate::stored::{Artifact, ArtifactFile};
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
@@ -24,6 +25,21 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
     }
 }
 
+/// Selects the holds that `lock` has on the plain files which it calls `name`. That may lack the channel or folder with which the name at the
+/// mirror begins, and may have a tag in place of the version.
+fn plain_holds_of_lock(ledger: &Ledger, name: &ArtifactName, lock: &str) -> Vec<HoldSelector> {
+    let owner = HoldOwner::Lock(lock.into());
+    let is_by_tag = name.version.as_deref() == recorded_tag(name.kind);
+    let is_selected = |(id, item): &(&ItemId, &Item)| {
+        matches!(id, ItemId::Version(repository, version)
+            if (is_by_tag || name.version.as_deref() == Some(version)) && name.ends(&repository.name))
+            && item.holds().any(|hold| hold.owner == owner)
+    };
+    let all = ArtifactName::all(name.kind);
+    let selected = versions_of(ledger, &all).filter(is_selected);
+    selected.map(|(id, _)| HoldSelector::One(id.clone(), owner.clone())).collect()
+}
+
 /// Selects the holds (the ledger entries that keep a version) that `--keep 0` releases for `name`.
 ///
 /// Each hold has an owner, such as a tag or a lock file. With `lock`, selects the holds that this lock file owns. Without `lock`, an exact
@@ -35,6 +51,11 @@ pub(super) fn holds_released_by(
     lock: Option<&str>,
 ) -> Vec<HoldSelector> {
     let parsed_name = name.parse::<ArtifactName>().ok();
+    if let Some((parsed_name, lock)) = parsed_name.as_ref().zip(lock)
+        && parsed_name.kind.family().plain_files().is_some()
+    {
+        return plain_holds_of_lock(ledger, parsed_name, lock);
+    }
     let matches_typed_name =
         |hold: &Hold| hold.typed_names.iter().any(|typed_name| is_same_name(typed_name, name));
     let matches_name = |(id, hold): &(&ItemId, &Hold)| {
@@ -46,28 +67,12 @@ pub(super) fn holds_released_by(
                 .is_some_and(|tag| ledger.tags_at(id).any(|other| **other == *tag));
         is_same_name(&hold.name, name) || matches_typed_name(hold) || is_imported_tag
     };
-    // A lock names a plain file without its channel or folder, which is a part of the name at the mirror.
-    let scope =
-        parsed_name.as_ref().map(|parsed| match lock.and(parsed.kind.family().plain_files()) {
-            Some(_) => ArtifactName::all(parsed.kind),
-            None => parsed.clone(),
-        });
-    let has_other_lock = |hold: &Hold| match (&hold.owner, lock) {
-        (HoldOwner::Lock(owner), Some(lock)) => **owner != *lock,
-        _ => false,
-    };
-    let version = parsed_name.as_ref().and_then(|parsed| parsed.version.as_deref());
-    let may_match = |(_, hold): &(&ItemId, &Hold)| {
-        let mut names = hold.typed_names.iter().chain([&hold.name]);
-        scope == parsed_name
-            || !has_other_lock(hold)
-                && names.any(|name| name.ends_with(version.unwrap_or_default()))
-    };
-    let candidates =
-        scope.iter().flat_map(|parsed_name| versions_of(ledger, parsed_name)).chain(ledger.paths());
+    let candidates = parsed_name
+        .iter()
+        .flat_map(|parsed_name| versions_of(ledger, parsed_name))
+        .chain(ledger.paths());
     let mut matching_holds: Vec<_> = candidates
         .flat_map(|(id, item)| item.holds().map(move |hold| (id, hold)))
-        .filter(may_match)
         .filter(matches_name)
         .collect();
     if matching_holds.is_empty() && lock.is_none() {

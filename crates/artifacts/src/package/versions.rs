@@ -61,6 +61,17 @@ pub(crate) async fn list_versions(
     let default_tag = recorded_tag(repository.preset);
     let targets = repository.records.iter().filter_map(|record| record.tags.get(default_tag?));
     let default_version = targets.max_by_key(|target| target.since_ms).map(|it| &it.version);
+    // What is stored under the tag's own paths is no further version, and must go when the tagged one is removed.
+    let mut tag_keys = Vec::new();
+    if let Some(tag) = default_tag {
+        let has_body =
+            |keys: &FoundKeys<'_>| keys.iter().any(|(_, result)| result.stored_bytes > 0);
+        let is_version = default_version.is_none()
+            && files.get(tag).is_some_and(|files| files.values().any(has_body));
+        let tag_files = if is_version { None } else { files.remove(tag) };
+        let found_keys = tag_files.into_iter().flat_map(BTreeMap::into_values).flatten();
+        tag_keys.extend(found_keys.map(|(key, _)| key.key.clone()));
+    }
     for (version, mut files) in files {
         let mut artifact = repository.empty_artifact(Some(version.clone()));
         // The service's files and pages of that version may be cached from before, and must not pass for a part of the own one.
@@ -78,6 +89,7 @@ pub(crate) async fn list_versions(
         }
         if default_version == Some(&version) {
             artifact.pointers.extend(default_tag.map(str::to_owned));
+            artifact.keys.append(&mut tag_keys);
         }
         let times = files.values().flatten().map(|(_, result)| result.stored_ms());
         artifact.later_pages = times.clone().max().and_then(|ms| if_later(&page_heads, ms));

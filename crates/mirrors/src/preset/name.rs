@@ -36,6 +36,15 @@ impl ArtifactName {
         Self { is_beginning: false, ..Self::all(kind) }
     }
 
+    /// Whether `repository` is this name, perhaps after a channel or the folders of a mirror, which a lock leaves out. Ignores case.
+    pub fn ends(&self, repository: &str) -> bool {
+        let start = repository.len().checked_sub(self.repository.len());
+        start.and_then(|start| repository.split_at_checked(start)).is_some_and(|(rest, end)| {
+            end.eq_ignore_ascii_case(&self.repository)
+                && (rest.is_empty() || rest.ends_with(['/', '.']))
+        })
+    }
+
     /// Whether this name or prefix matches `repository`, either in full or in its short form (`alpine` for `library/alpine`).
     pub fn selects(&self, repository: &str) -> bool {
         let pattern = self.repository.as_bytes();

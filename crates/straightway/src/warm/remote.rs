@@ -198,7 +198,7 @@ mod tests {
             "https://node/a",
             "http://me:s3cret@node/a",
             "ftp://me:s3cret@node/a",
-            "maven:a",
+            "other:a",
             "a/b",
             "",
         ] {
