@@ -91,6 +91,11 @@ impl RecordKind {
         (self as usize) < count
     }
 
+    /// Whether a name tells `warm` the files of a version. Otherwise only a lock does.
+    pub fn is_warmed_by_name(self) -> bool {
+        !self.syntax().version.is_empty()
+    }
+
     /// Lists the prefixes of all kinds for a message, as in `pypi: and npm:`.
     pub fn list_prefixes() -> String {
         list(Self::syntaxes(Self::ALL.iter()).map(|syntax| format!("{}:", syntax.prefix)), "and")
@@ -111,7 +116,7 @@ impl RecordKind {
     }
 
     fn warmable_syntaxes() -> impl Iterator<Item = NameSyntax> {
-        Self::syntaxes(Self::ALL.iter().filter(|kind| !kind.syntax().version.is_empty()))
+        Self::syntaxes(Self::ALL.iter().filter(|kind| kind.is_warmed_by_name()))
     }
 
     /// Each kind's syntax, followed by that of its alias. Ollama's models are images, so they have no kind of their own.

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use straightway_mirrors::lock::LockedPackage;
 use straightway_mirrors::{ArtifactName, NameError, PRESETS, PlainFiles, is_commit};
 use straightway_proxy::probe::InventoryError;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::scanner::{InventoryScanner, MAX_CONCURRENT_SCANS};
+use crate::client::target::WarmTarget;
 use crate::error::KeepError;
 use crate::hub::aliases::AliasSearch;
 use crate::inventory::Inventory;
@@ -165,6 +167,43 @@ impl Finder {
             }
         }
         artifacts
+    }
+
+    /// Replaces each version in `targets` whose files only a lock can tell with the files that are stored of it.
+    ///
+    /// # Errors
+    /// As [`Self::find`].
+    #[inline(never)]
+    pub fn pin_stored(
+        &self,
+        targets: Vec<WarmTarget>,
+    ) -> BoxFuture<'_, Result<Vec<WarmTarget>, KeepError>> {
+        Box::pin(async move {
+            let mut pinned_targets = Vec::new();
+            for target in targets {
+                let mut pins = Vec::new();
+                if let WarmTarget::Package(name) = &target
+                    && name.version.is_some()
+                    && name.kind.record_kind().is_some_and(|kind| !kind.is_warmed_by_name())
+                {
+                    for artifact in self.find(name).await?.0 {
+                        pins.extend(artifact.files.iter().filter_map(|file| {
+                            let path = format!("{}{}", artifact.route.settings.path, file.path);
+                            LockedPackage::for_stored_file(
+                                &artifact.versioned_name(),
+                                &file.name,
+                                &path,
+                            )
+                        }));
+                    }
+                }
+                if pins.is_empty() {
+                    pinned_targets.push(target);
+                }
+                pinned_targets.extend(pins.into_iter().map(Box::new).map(WarmTarget::Locked));
+            }
+            Ok(pinned_targets)
+        })
     }
 
     /// Finds the rows that the stored shared indexes have for the files of `artifacts`.

@@ -72,9 +72,14 @@ pub(super) async fn start(
     {
         transport.host = host;
     }
+    let names = targets.iter().map(ToString::to_string).collect();
+    let targets = match keep {
+        Some(KeepDuration::Release) => targets,
+        _ => node.artifacts.finder.pin_stored(targets).await?,
+    };
     let thread = node.first_runtime.get().filter(|_| !node.is_draining());
     let thread = thread.ok_or_else(|| Problem::busy("the node is stopping"))?;
-    let job = node.warm_jobs.add(targets.iter().map(ToString::to_string).collect());
+    let job = node.warm_jobs.add(names);
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
     job.lock().warnings.extend(unit_warning);
     let mut response = json_response(&*job.lock())?;

@@ -110,7 +110,7 @@ pub(crate) fn with_locator<T>(
 }
 
 /// If the request asks where the node serves an index, returns its kind and URL.
-fn requested_index(headers: &HeaderMap) -> Option<(&'static dyn Preset, String)> {
+pub(crate) fn requested_index(headers: &HeaderMap) -> Option<(&'static dyn Preset, String)> {
     let question =
         headers.get(EXPLAIN_HEADER.0)?.to_str().ok()?.strip_prefix(INDEX_QUERY_PREFIX)?;
     let (kind, url) = question.split_once(' ')?;

@@ -49,6 +49,12 @@ impl InProcessTransport {
             let path = warming::mirror_path(proxy, &self.host, kind);
             return Ok(warming::mirror_path_response(path).map(|()| stream::empty().boxed()));
         }
+        if let Some((kind, url)) = warming::requested_index(&headers) {
+            let location =
+                warming::with_locator(&self.node, proxy, &self.host, |it| it.locate(kind, &url));
+            let report = Bytes::from(serde_json::to_vec(&location).unwrap_or_default());
+            return Ok(Response::new(report).map(single_chunk_stream));
+        }
         let uri: Uri = path.parse().map_err(|_| bad_request("path"))?;
         let route = proxy.routes.load().choose(&self.host, uri.path()).ok().flatten().cloned();
         let route =

@@ -242,6 +242,20 @@ impl LockedPackage {
         })
     }
 
+    /// Pins one stored file of the version `name` of plain files, as a lock would. `path` is its path at the node.
+    ///
+    /// Returns `None` if no lock could have that name.
+    pub fn for_stored_file(name: &ArtifactName, file: &str, path: &str) -> Option<Self> {
+        let machines = vec![TargetMachine::default()];
+        let version = name.version.as_ref()?;
+        let mut package =
+            Self::new(name.kind.about().name, &name.repository, version, machines).ok()?;
+        let depth = file.split('/').count();
+        package.indexes.push(format!("{}/", path.rsplitn(depth + 1, '/').last()?));
+        package.files.insert(file.to_owned(), Vec::new());
+        Some(package)
+    }
+
     fn builds(&self) -> Option<&'static dyn BuildRules> {
         self.name.kind.family().package()?.builds()
     }
