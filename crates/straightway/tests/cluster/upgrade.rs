@@ -332,6 +332,30 @@ fn crates_wait_for_the_last_member_that_answers() {
 }
 
 #[test]
+fn a_list_of_assets_is_kept_as_paths_until_the_last_member_is_upgraded() {
+    const PATH: &str = "/github/team/tool/releases/download/v1/tool";
+    let Some(previous) = previous_release() else { return };
+    let service = Origin::answering(|_| Reply::ok("asset").with("etag: \"1\""));
+    let routes = format!("[[route]]\nmirror = 'github'\norigin = '{}'\n", service.url());
+    let mut site = mixed_site(previous, &routes, &[]);
+    let list = site.nodes.folder.path().join("list.txt").display().to_string();
+    std::fs::write(&list, PATH).expect("it is written");
+    let names = |site: &ClusterSite| -> Vec<_> {
+        site.keeps(NEW, "").iter().map(|keep| keep["name"].clone()).collect()
+    };
+    site.run(NEW, &["warm", "--keep", "forever", "--file", &list]);
+    assert_eq!(names(&site), [PATH]);
+
+    upgrade(&mut site.nodes, 1);
+    upgrade(&mut site.nodes, OLD);
+    site.settle();
+    site.run(NEW, &["warm", "--keep", "forever", "--file", &list]);
+    assert_eq!(names(&site), [PATH, "github:team/tool@v1"]);
+    site.run(NEW, &["warm", "--keep", "0", "--file", &list]);
+    assert!(names(&site).is_empty());
+}
+
+#[test]
 fn members_of_both_releases_copy_replicas_from_each_other() {
     const FILE_LEN: usize = (5 << 20) + 4321;
     let Some(previous) = previous_release() else { return };
