@@ -3,11 +3,12 @@ use std::io;
 
 use super::checksum_database::is_database_path;
 use super::hash::{hash_archive, hash_manifest};
-use super::paths::{file_name, file_path, folder_of, latest_path};
+use super::paths::{extension_of, file_name, file_path, folder_of, latest_path};
 use super::preset::Go;
 use super::resolve::{Unresolved, resolve};
 use super::versions::{self, is_exact, is_pseudo, rank};
 use crate::path::percent_decode;
+use crate::preset::locks::package::LockedPackage;
 use crate::preset::{
     FetchPlan, FetchStep, IndexInputs, PLAIN_TEXT, PlainFiles, PlannedFile, Preset, ReadDocuments,
     ReadSeek, SelectError, UpstreamLocation, WantedVersion, WrittenDocument, WrittenDocuments,
@@ -34,25 +35,29 @@ impl PlainFiles for Go {
                 });
             }
         };
-        let has_archive =
-            wanted.locked.is_none_or(|lock| lock.files.contains_key(&file_name(&version, "zip")));
-        let extensions = ["mod", "info"].into_iter().chain(has_archive.then_some("zip"));
-        let files = extensions.map(|extension| PlannedFile {
-            path: file_path(&wanted.name.repository, &version, extension),
-            hashes: wanted
-                .locked
-                .map(|lock| lock.lock_hashes_of(&file_name(&version, extension)))
-                .unwrap_or_default(),
-            // A proxy that serves a module cache has only the `go.mod` of a version that no build uses.
-            is_optional: extension == "info" && !has_archive,
+        let extensions = ["mod", "info"]
+            .into_iter()
+            .chain(wanted.locked.is_none_or(has_archive).then_some("zip"));
+        let files = extensions.map(|extension| {
+            let name = file_name(&version, extension);
+            PlannedFile {
+                path: file_path(&wanted.name.repository, &version, extension),
+                hashes: wanted.locked.map(|lock| lock.lock_hashes_of(&name)).unwrap_or_default(),
+                is_optional: wanted.locked.is_some_and(|lock| self.is_optional(lock, &name)),
+            }
         });
         Ok(FetchStep::Fetch(FetchPlan { files: files.collect() }))
     }
 
+    fn is_optional(&self, package: &LockedPackage, file: &str) -> bool {
+        // A proxy that serves a module cache has only the `go.mod` of a version that no build uses.
+        extension_of(file) == "info" && !has_archive(package)
+    }
+
     fn hash_unpacked(&self, path: &str, file: &mut dyn ReadSeek) -> io::Result<String> {
         file.rewind()?;
-        match path.rsplit('.').next() {
-            Some("zip") => hash_archive(file),
+        match extension_of(path) {
+            "zip" => hash_archive(file),
             _ => hash_manifest(file),
         }
     }
@@ -97,6 +102,10 @@ impl PlainFiles for Go {
         // After a 404, `go` would dial the database itself.
         !is_database_path(&UpstreamLocation::from_path(path, None).path)
     }
+}
+
+fn has_archive(package: &LockedPackage) -> bool {
+    package.files.keys().any(|name| extension_of(name) == "zip")
 }
 
 /// The decoded paths of the module's list and of its latest version.

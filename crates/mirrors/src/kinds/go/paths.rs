@@ -16,6 +16,11 @@ pub(super) fn file_name(version: &str, extension: &str) -> String {
     format!("{}.{extension}", escape(version))
 }
 
+/// Tells the files of a version apart.
+pub(super) fn extension_of(file: &str) -> &str {
+    file.rsplit('.').next().unwrap_or_default()
+}
+
 /// The percent-encoded path of a version's file.
 pub(super) fn file_path(module: &str, version: &str, extension: &str) -> String {
     folder_of(module) + &encode(&file_name(version, extension))

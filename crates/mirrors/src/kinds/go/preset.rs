@@ -1,7 +1,7 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
 use super::checksum_database::{self, is_database_path};
 use super::lock;
-use super::paths::unescape;
+use super::paths::{extension_of, unescape};
 use super::versions::{is_canonical, rank};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::kind::RecordKind;
@@ -33,7 +33,7 @@ impl PackageKind for Go {
     }
 
     fn is_metadata(&self, file: &str) -> bool {
-        file.rsplit('.').next() != Some("zip")
+        extension_of(file) != "zip"
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

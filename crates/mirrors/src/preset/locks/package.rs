@@ -336,7 +336,9 @@ impl LockedPackage {
 
     /// Whether `file` may be missing without causing an error, if the `selected_files` are present.
     pub fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
+        let plain_files = self.name.kind.family().plain_files();
         self.builds().is_some_and(|builds| builds.is_optional(self, file, selected_files))
+            || plain_files.is_some_and(|kind| kind.is_optional(self, file))
     }
 
     /// Finds the target machines that have no compatible build among `files`.

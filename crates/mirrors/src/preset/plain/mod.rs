@@ -16,6 +16,7 @@ use std::io::{self, Read, Seek};
 pub use self::fetch::{FetchPlan, FetchStep, PlannedFile, ReadDocuments, SharedIndex};
 pub(crate) use self::rules::{PlainRules, folder_of};
 pub use self::written::{IndexInputs, WrittenDocument, WrittenDocuments, WrittenIndex};
+use super::locks::package::LockedPackage;
 use super::selection::{SelectError, WantedVersion};
 use crate::record::ArtifactRecord;
 
@@ -45,6 +46,11 @@ pub trait PlainFiles: Sync {
         _documents: &ReadDocuments,
     ) -> Result<FetchStep, SelectError> {
         FetchPlan::of_lock(wanted).map(FetchStep::Fetch)
+    }
+
+    /// Whether an export may lack this one of the files of `package`, because not every service has it.
+    fn is_optional(&self, _package: &LockedPackage, _file: &str) -> bool {
+        false
     }
 
     /// Hashes the file at `path` for a [`LockHash::Unpacked`](crate::lock::LockHash::Unpacked). Blocks.

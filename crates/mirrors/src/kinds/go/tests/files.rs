@@ -87,6 +87,14 @@ fn all_planned_files_of_a_lock_get_into_the_record() {
     assert_eq!(hash_counts.collect::<Vec<_>>(), [vec![1, 0, 1], vec![1, 0], vec![0, 0, 1]]);
 }
 
+#[test]
+fn only_a_version_without_an_archive_may_lack_its_info() {
+    let packages = read(SUMS, "/").unwrap().packages;
+    let offered = [("v1.0.0.mod", None), ("v1.0.0.zip", None)];
+    assert_eq!(packages[1].select_files(&offered), Ok(vec![true, false]));
+    assert_eq!(packages[2].select_files(&offered), Err("lacks v1.0.0.info".to_owned()));
+}
+
 /// The list of the module `a/B` and the file that stands for its latest version. Each version has the files with these extensions.
 fn written(versions: &[(&str, &str)]) -> Option<(String, Option<String>)> {
     let records = versions.iter().map(|(version, extensions)| {
