@@ -1,4 +1,4 @@
-//! Hostile wheels, source archives and npm tarballs, their metadata, and the bodies that upload them.
+//! Hostile wheels, source archives, npm tarballs and Go modules, their metadata, and the bodies that upload them.
 #![no_main]
 use libfuzzer_sys::fuzz_target;
 

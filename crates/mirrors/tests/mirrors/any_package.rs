@@ -1,10 +1,12 @@
 //! Checks that hold for any bytes as a package, as its metadata or as an upload. The fuzz target `package` shares them.
 use std::io::{self, BufRead, BufReader, Cursor, Write};
+use std::path::Path;
 
-use straightway_mirrors::find_preset;
+use straightway_mirrors::lock::LockFormat;
 use straightway_mirrors::package::{
     PackageError, Upload, UploadRequest, bundle_of_packages, describe_package,
 };
+use straightway_mirrors::{FetchStep, ReadDocuments, WantedVersion, find_preset};
 
 use super::packing::{FORM_TYPE, gzip, tar_gz_of, zip_of};
 
@@ -29,7 +31,30 @@ fn read(kind: &str, request: UploadRequest<'_>) -> Result<Upload, PackageError> 
     find_preset(kind).unwrap().family().uploads().unwrap().read(request)
 }
 
+/// Takes `input` as a module's archive, as a lock, and as each document from which `warm` resolves a module's name.
+fn check_go_module(input: &[u8]) {
+    let go = find_preset("go").unwrap().family().plain_files().unwrap();
+    let hash = go.hash_unpacked("m/@v/v1.0.0.zip", &mut Cursor::new(input));
+    assert!(hash.ok().is_none_or(|hash| hash.starts_with("h1:")));
+
+    let text = format!("m v1.0.0 h1:{}=\n{}", "A".repeat(43), String::from_utf8_lossy(input));
+    let format = LockFormat::of(&text).unwrap();
+    let lock = format.read(Path::new("go.sum"), &text, &[], &|_| Err(String::new()));
+    for package in lock.unwrap_or_default().packages {
+        assert!(!package.folder.contains(['?', '#', ' ']) && !package.folder.contains("/../"));
+    }
+
+    let name = "go:m".parse().unwrap();
+    let wanted = WantedVersion { name: &name, locked: None, index: "/" };
+    let mut documents = ReadDocuments::new();
+    while let Ok(FetchStep::Read(path)) = go.plan(&wanted, &documents) {
+        assert!(path.starts_with("m/@") && path.matches('/').count() <= 2);
+        assert_eq!(documents.insert(path, input.to_vec()), None);
+    }
+}
+
 pub(crate) fn check(input: &[u8]) {
+    check_go_module(input);
     // Checksums keep a fuzzer from changing the inside of an archive, so the input is also packed.
     for (name, archive) in [
         ("a-1-py3-none-any.whl", input.to_vec()),
