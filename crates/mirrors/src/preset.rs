@@ -13,10 +13,11 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 pub use self::family::{Family, PackageKind};
+pub use self::locks::package::SharedIndex;
 pub use self::name::ArtifactName;
 pub use self::plain::{
     AddRows, FetchPlan, FetchStep, IndexInputs, OpenStored, PlainFiles, PlannedFile, ReadDocuments,
-    ReadSeek, SharedIndex, WrittenDocument, WrittenDocuments, WrittenIndex,
+    ReadSeek, WrittenDocument, WrittenDocuments, WrittenIndex,
 };
 pub use self::release_rules::{PathRole, ReleaseRules};
 pub use self::selection::{

@@ -23,7 +23,6 @@ use crate::keep::{
 };
 use crate::ledger::{Requester, SiteLedger, run_detached};
 use crate::package::rows::unlisted_warning;
-use crate::package::versions::recorded_tag;
 use crate::proxy_slot::ProxySlot;
 
 /// Keeps files that are already stored.
@@ -220,12 +219,12 @@ impl KeepMaker {
     }
 }
 
-/// Gives its [recorded tag](recorded_tag) to each version that was kept by that tag.
+/// Gives its [recorded tag](Family::recorded_tag) to each version that was kept by that tag.
 fn add_typed_tags(holds: &[NewHold], records: &mut [RecordWithRoute]) {
     let mut tags = HashMap::new();
     for hold in holds {
         for typed in hold.typed_names.iter().filter_map(|it| it.parse::<ArtifactName>().ok()) {
-            if let Some(tag) = recorded_tag(typed.kind)
+            if let Some(tag) = typed.kind.family().recorded_tag()
                 && typed.version.as_deref() == Some(tag)
             {
                 tags.insert(&*hold.name, tag);
@@ -234,7 +233,7 @@ fn add_typed_tags(holds: &[NewHold], records: &mut [RecordWithRoute]) {
     }
     for (_, record) in records {
         // The earlier holder of the tag may be among the records, and must not take it back.
-        if recorded_tag(record.kind.preset()).is_some() {
+        if record.kind.family().recorded_tag().is_some() {
             record.tags = tags.get(&*record.name()).map(ToString::to_string).into_iter().collect();
         }
     }

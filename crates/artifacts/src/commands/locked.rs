@@ -7,7 +7,6 @@ use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_i
 use straightway_mirrors::record::ArtifactRecord;
 
 use crate::error::KeepError;
-use crate::package::versions::recorded_tag;
 use crate::stored::{Artifact, ArtifactFile};
 
 /// Maximum number of packages listed in an error message.
@@ -29,7 +28,7 @@ pub(super) fn select<'a>(
     {
         let version = artifact.revision.as_deref().unwrap_or_default();
         let tags = artifact.pointers.iter().map(String::as_str);
-        let tags = tags.filter(|tag| recorded_tag(artifact.name.kind) == Some(tag));
+        let tags = tags.filter(|tag| artifact.name.kind.family().recorded_tag() == Some(tag));
         by_name
             .entry(group_of(artifact.name.kind, &artifact.name.repository))
             .or_default()
@@ -200,7 +199,7 @@ pub(super) fn verify(
         let package_records = || package_records.into_iter().flatten();
         let versions = package.versions_among(package_records().map(|record| &*record.version));
         // The selection has checked the names, and the lock has no hash for a file that it names by a tag.
-        if versions.is_empty() && recorded_tag(package.name.kind).is_some() {
+        if versions.is_empty() && package.name.kind.family().recorded_tag().is_some() {
             continue;
         }
         let files = package_records()

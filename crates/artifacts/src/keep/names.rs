@@ -9,7 +9,6 @@ use straightway_mirrors::{ArtifactName, Family, HubRequest, is_commit};
 
 use super::views::versions_of;
 use crate::ledger::tag_owner;
-use crate::package::versions::recorded_tag;
 use crate::stored::{Artifact, ArtifactFile};
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
@@ -29,7 +28,7 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
 /// mirror begins, and may have a tag in place of the version.
 fn plain_holds_of_lock(ledger: &Ledger, name: &ArtifactName, lock: &str) -> Vec<HoldSelector> {
     let owner = HoldOwner::Lock(lock.into());
-    let is_by_tag = name.version.as_deref() == recorded_tag(name.kind);
+    let is_by_tag = name.version.as_deref() == name.kind.family().recorded_tag();
     let is_selected = |(id, item): &(&ItemId, &Item)| {
         matches!(id, ItemId::Version(repository, version)
             if (is_by_tag || name.version.as_deref() == Some(version)) && name.ends(&repository.name))

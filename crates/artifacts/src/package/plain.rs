@@ -6,7 +6,6 @@ use straightway_mirrors::{
     WantedVersion,
 };
 
-use super::versions::recorded_tag;
 use crate::client::error::WarmError;
 use crate::client::listing::{TargetLister, WantedResponse};
 use crate::client::requests::ClientRequest;
@@ -22,7 +21,11 @@ pub(super) async fn list(
     wanted: &WantedVersion<'_>,
     main_path: &str,
 ) -> Result<ArtifactName, WarmError> {
-    let is_by_tag = recorded_tag(wanted.name.kind)
+    let is_by_tag = wanted
+        .name
+        .kind
+        .family()
+        .recorded_tag()
         .is_some_and(|tag| wanted.name.version.as_deref() == Some(tag));
     let mut resolved_name = None;
     for file in plan(lister, kind, wanted).await?.files {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::TryStreamExt as _;
-use straightway_mirrors::AddRows;
 use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::{AddRows, PlainFiles};
 use straightway_proxy::transfer::{
     HolderCall, HolderClient, TransferError, TransferMirror, TransferStream,
 };
@@ -83,7 +83,7 @@ pub(crate) fn unlisted_warning<'a>(
     records: impl IntoIterator<Item = &'a ArtifactRecord>,
 ) -> Option<String> {
     let mut unlisted = records.into_iter().filter(|record| {
-        record.kind.family().plain_files().is_some_and(|kind| kind.has_rows())
+        record.kind.family().plain_files().is_some_and(PlainFiles::has_rows)
             && record.files.iter().any(|file| file.rows.is_empty())
     });
     let first = unlisted.next()?.name();

@@ -3,7 +3,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use straightway_mirrors::Preset;
 use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
@@ -58,7 +57,7 @@ pub(crate) async fn list_versions(
     let own_records = repository.records.iter().filter(|record| record.artifact.is_own);
     let own_records: HashMap<_, _> =
         own_records.map(|record| (&record.artifact.version, &record.artifact)).collect();
-    let default_tag = recorded_tag(repository.preset);
+    let default_tag = repository.preset.family().recorded_tag();
     let targets = repository.records.iter().filter_map(|record| record.tags.get(default_tag?));
     let default_version = targets.max_by_key(|target| target.since_ms).map(|it| &it.version);
     // What is stored under the tag's own paths is no further version, and must go when the tagged one is removed.
@@ -121,11 +120,6 @@ pub(crate) async fn list_versions(
         versions.push(artifact);
     }
     versions
-}
-
-/// The tag that only the ledger knows, because `kind` has no page that states it.
-pub(crate) fn recorded_tag(kind: &dyn Preset) -> Option<&'static str> {
-    kind.family().plain_files().and(kind.family().package()?.default_tag())
 }
 
 /// Returns the answers for the repository's page among `responses`, the latest first.

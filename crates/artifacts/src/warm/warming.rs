@@ -354,11 +354,11 @@ impl<'a> WarmRun<'a> {
         };
         match kind.family() {
             Family::Hub => {
-                name.version = Some(hub::warm::list(&mut lister, &name, selection).await?)
+                name.version = Some(hub::warm::list(&mut lister, &name, selection).await?);
             }
             Family::Image => name.version = Some(image::warm::list(&mut lister, &mut name).await?),
             Family::Package(_) => {
-                name = package::warm::list(&mut lister, &name, locked_package).await?
+                name = package::warm::list(&mut lister, &name, locked_package).await?;
             }
         }
         for warning in &lister.warnings {

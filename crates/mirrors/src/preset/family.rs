@@ -172,6 +172,11 @@ impl Family {
         self.package()?.plain_files()
     }
 
+    /// The tag that only the ledger knows, because plain files have no page that states it.
+    pub fn recorded_tag(self) -> Option<&'static str> {
+        self.plain_files().and(self.package()?.default_tag())
+    }
+
     /// How clients publish own packages, if they can.
     pub fn uploads(self) -> Option<&'static dyn UploadReader> {
         self.package()?.uploads()

@@ -1,11 +1,10 @@
 //! Reads a list with the path or the URL of an asset or a source archive on each line.
-use super::preset::GitHub;
+use super::paths::{classify, subject_at};
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{LockedPackage, ParsedLockFile};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::locks::text::content_lines;
 use crate::preset::plain::folder_of;
-use crate::preset::{Preset as _, UpstreamLocation};
 
 /// Maximum number of folders before the owner's name.
 const MAX_INDEX_DEPTH: usize = 16;
@@ -44,8 +43,8 @@ fn package_at(line: &str) -> Option<LockedPackage> {
     let mut slashes = address[path_start..].match_indices('/').take(MAX_INDEX_DEPTH);
     slashes.find_map(|(slash, _)| {
         let (index, path) = address.split_at(path_start + slash + 1);
-        GitHub.classify(path, "")?;
-        let subject = GitHub.subject(&UpstreamLocation::from_path(path, None))?;
+        classify(path)?;
+        let subject = subject_at(path)?;
         let name = subject.file.filter(|name| !name.is_empty() && !name.ends_with('/'))?;
         let machines = vec![TargetMachine::default()];
         let mut package =

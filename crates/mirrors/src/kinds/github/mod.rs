@@ -1,6 +1,7 @@
 //! GitHub: the assets and source archives of releases.
 mod latest;
 mod lock;
+mod paths;
 pub(crate) mod preset;
 #[cfg(test)]
 mod tests;

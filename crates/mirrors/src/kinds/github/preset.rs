@@ -3,8 +3,9 @@ use http::HeaderMap;
 
 use super::latest::{ASSET_FOLDER, LATEST, LATEST_FOLDER, Releases};
 use super::lock;
+use super::paths::{classify, repository_named, subject_at};
 use crate::client_setup::{ClientSetup, ClientToken};
-use crate::path::{is_valid_name, percent_decode};
+use crate::path::percent_decode;
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
@@ -14,10 +15,6 @@ use crate::read_only::ReadOnlyPost;
 use crate::record::{RecordKind, is_safe_path};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
-
-/// Top-level GitHub paths that must not be parsed as an owner name, because files of any repository can be reached through them.
-const NON_OWNER_SEGMENTS: [&str; 7] =
-    ["_codeload", "api", "codeload", "media", "raw", "repos", "repositories"];
 
 #[derive(Debug)]
 pub(crate) struct GitHub;
@@ -85,43 +82,11 @@ impl Preset for GitHub {
     }
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
-        let path = percent_decode(&location.path);
-        let [owner, name, ref rest @ ..] = path.split('/').collect::<Vec<_>>()[..] else {
-            return None;
-        };
-        let name = format!("{owner}/{}", name.strip_suffix(".git").unwrap_or(name));
-        let subject =
-            RequestedArtifact::for_repository(self.repository_named(&name)?.to_ascii_lowercase());
-        Some(match rest {
-            ["releases", "download", tag @ .., file] if !tag.is_empty() => {
-                subject.with_version(tag.join("/")).with_file(*file)
-            }
-            ["releases", "latest", "download", file] => {
-                subject.with_version(LATEST).with_file(*file)
-            }
-            ["archive", reference @ .., file] => {
-                let stem = file.trim_end_matches(".zip").trim_end_matches(".tar.gz");
-                let folders = reference
-                    .strip_prefix(&["refs", "tags"])
-                    .or(reference.strip_prefix(&["refs", "heads"]));
-                subject
-                    .with_version([folders.unwrap_or(reference), &[stem]].concat().join("/"))
-                    .with_file(rest.join("/"))
-            }
-            _ => subject,
-        })
+        subject_at(&location.path)
     }
 
     fn repository_named(&self, input: &str) -> Option<String> {
-        let segments: Vec<_> = input.split('/').collect();
-        let is_name = segments.len() <= 2
-            && segments
-                .iter()
-                .all(|segment| is_valid_name(segment) && !matches!(*segment, "." | ".."))
-            && !NON_OWNER_SEGMENTS
-                .iter()
-                .any(|reserved| segments[0].eq_ignore_ascii_case(reserved));
-        is_name.then(|| input.to_owned())
+        repository_named(input)
     }
 
     fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
@@ -150,11 +115,6 @@ impl Preset for GitHub {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
-        match path.split('/').collect::<Vec<_>>()[..] {
-            [_, _, "releases", "download", _, _, ..]
-            | [_, _, "releases", "latest", "download", _]
-            | [_, _, "archive", _, ..] => Some(Resource::mutable_file()),
-            _ => None,
-        }
+        classify(path)
     }
 }

@@ -12,7 +12,7 @@ use super::hash::LockHash;
 use super::location::IndexLocation;
 use super::machine::TargetMachine;
 use crate::digest::Digest;
-use crate::preset::{ArtifactName, Family, Preset, SharedIndex};
+use crate::preset::ArtifactName;
 use crate::sha256::Sha256;
 
 /// Maximum number of packages in a lock file. Equal to the maximum number of files in a bundle.
@@ -33,6 +33,7 @@ pub struct ParsedLockFile {
 
 /// One version of a package.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "a lock states each apart from the others")]
 pub struct LockedPackage {
     /// The package's name, with its version.
     #[serde(serialize_with = "serialize_name", deserialize_with = "deserialize_name")]
@@ -73,6 +74,15 @@ pub struct LockedPackage {
     /// eviction protection can be ended for one lock file at a time.
     #[serde(default)]
     pub lock: String,
+}
+
+/// An index of many packages. `warm` stores it, so that the node finds the rows of a lock's files in it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct SharedIndex {
+    /// The URL of its channel or archive, as in [`LockedPackage::indexes`].
+    pub url: String,
+    /// Its paths below `url`, of which the first that exists is taken.
+    pub forms: Vec<String>,
 }
 
 /// A file available from an index or the cache, as `(file name, digest if known)`.
@@ -207,12 +217,12 @@ impl LockedPackage {
                 character.is_ascii_alphanumeric() || punctuation.contains(character)
             })
         };
-        let family = crate::kinds::find_preset(kind).map(Preset::family);
-        let [name_marks, version_marks] = match family.and_then(Family::plain_files) {
+        let parsed_name = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
+        let plain_files = parsed_name.as_ref().and_then(|name| name.kind.family().plain_files());
+        let [name_marks, version_marks] = match plain_files {
             Some(_) => ["/-_.~+:", "-_.+!~/@"],
             None => ["@/-_.~!*'()", "-_.+!"],
         };
-        let parsed_name = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
         let name = parsed_name
             .filter(|parsed| {
                 parsed.version.as_deref() == Some(version)

@@ -35,21 +35,13 @@ pub struct PlannedFile {
     pub is_optional: bool,
 }
 
-/// An index of many packages. `warm` stores it, so that the node finds the rows of a lock's files in it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SharedIndex {
-    /// The URL of its channel or archive, as in [`LockedPackage::indexes`](crate::lock::LockedPackage::indexes).
-    pub url: String,
-    /// Its paths below `url`, of which the first that exists is taken.
-    pub forms: Vec<String>,
-}
-
 impl FetchPlan {
     /// Plans just the files that the lock lists.
     pub(crate) fn of_lock(wanted: &WantedVersion<'_>) -> Result<Self, SelectError> {
         let Some(package) = wanted.locked else {
             let kind = wanted.name.kind.family().package();
-            let formats = kind.into_iter().flat_map(|kind| kind.locks()).map(|reader| reader.name);
+            let formats =
+                kind.into_iter().flat_map(|kind| kind.locks().iter().map(|reader| reader.name));
             return Err(SelectError::Unusable {
                 subject: wanted.name.to_string(),
                 reason: format!(

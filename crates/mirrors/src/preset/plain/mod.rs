@@ -13,7 +13,7 @@ mod written;
 use std::collections::BTreeSet;
 use std::io::{self, Read, Seek};
 
-pub use self::fetch::{FetchPlan, FetchStep, PlannedFile, ReadDocuments, SharedIndex};
+pub use self::fetch::{FetchPlan, FetchStep, PlannedFile, ReadDocuments};
 pub(crate) use self::rules::{PlainRules, folder_of};
 pub use self::written::{IndexInputs, WrittenDocument, WrittenDocuments, WrittenIndex};
 use super::locks::package::LockedPackage;

@@ -1,3 +1,4 @@
+//! Lists of addresses, and the tag `latest`.
 use std::path::Path;
 
 use http::HeaderMap;

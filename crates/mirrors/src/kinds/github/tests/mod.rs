@@ -1,2 +1,3 @@
+//! Tests of GitHub's releases.
 mod carry;
 mod preset;

@@ -1,3 +1,4 @@
+//! What the preset says about paths.
 use crate::tests::table::{CHANGING_FILE, PASSED, assert_kind};
 
 #[test]
