@@ -10,7 +10,7 @@
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
 //!
-//! The seeds of `own_packages`, `crates`, `hub_lists` and `refusals` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
+//! The seeds of `own_packages`, `locks`, `hub_lists` and `refusals` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
 #![cfg(target_os = "linux")]
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
@@ -20,13 +20,13 @@ mod attestations;
 mod bundles;
 mod capitalizations;
 mod cluster;
-mod crates;
 mod exports;
 mod health;
 mod history;
 mod hub_lists;
 mod imports;
 mod late_entries;
+mod locks;
 mod long_commands;
 mod node;
 mod only_copy;

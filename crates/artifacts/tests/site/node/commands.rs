@@ -19,8 +19,9 @@ use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
 };
 use straightway_artifacts::warm::{
-    KeepDuration, KeepListFuture, Keeper, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
-    Platform, Transport, WarmError, WarmObserver, WarmOptions, WarmRun, WarmTarget,
+    INDEX_QUERY_PREFIX, KeepDuration, KeepListFuture, Keeper, MIRROR_PATH_HEADER,
+    MIRROR_QUERY_PREFIX, NodeReply, Platform, Transport, WarmError, WarmObserver, WarmOptions,
+    WarmRun, WarmTarget,
 };
 use straightway_artifacts::{KeepError, Requester, TagChanges};
 use straightway_cache::Purge;
@@ -449,11 +450,13 @@ impl Transport for Node {
             parts.method = method;
         }
         Box::pin(async move {
-            let kind = question
-                .as_ref()
-                .and_then(|text| text.to_str().ok()?.strip_prefix(MIRROR_QUERY_PREFIX));
+            let asks_for = |prefix| question.as_ref()?.to_str().ok()?.strip_prefix(prefix);
+            let kind = asks_for(MIRROR_QUERY_PREFIX);
             let response =
                 match (kind.and_then(|kind| self.mirror_path(kind)), self.proxy_request(parts)) {
+                    _ if let Some(index) = asks_for(INDEX_QUERY_PREFIX) => {
+                        self.locate_index(index).await
+                    }
                     (Some(mirror_path), _) => {
                         let mut response = status(StatusCode::NO_CONTENT);
                         response

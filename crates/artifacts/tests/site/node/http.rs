@@ -14,7 +14,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use serde_json::json;
+use straightway_artifacts::lock::IndexLocator;
 use straightway_buffer::Reason;
 use straightway_proxy::explain::{CHECK_COMMAND, EXPLAIN_HEADER};
 use straightway_proxy::{
@@ -84,6 +86,21 @@ impl Node {
         let mut report = Box::pin(self.proxy.check_stored(request)).await;
         report.members = self.link.as_ref().map_or(0, |link| link.members().len() as u64);
         Response::new(stream::iter([Ok(json!(report).to_string().into())]).boxed())
+    }
+
+    /// Answers the `question` of `warm` at which mirror the node serves the index of a lock.
+    pub(super) async fn locate_index(&self, question: &str) -> Response<Body> {
+        let (kind, url) = question.split_once(' ').expect("a kind and a URL");
+        let kind = straightway_mirrors::find_preset(kind).expect("a preset");
+        let mut location = IndexLocator {
+            routes: &self.proxy.routes.load(),
+            host: NODE_HOST,
+            public_url: None,
+            is_own_name: &|_| false,
+        }
+        .locate(kind, &percent_decode_str(url).decode_utf8_lossy());
+        location.takes_records = self.artifacts.keeps.takes_records(kind).await;
+        Response::new(stream::iter([Ok(json!(location).to_string().into())]).boxed())
     }
 
     /// Asks as the program does: the answers that the thread remembers first. `None`: no route takes the request.

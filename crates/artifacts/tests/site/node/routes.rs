@@ -10,7 +10,7 @@ use straightway_proxy::route::{AgeLimit, HostHeader, MinAge, NoProxy, RouteSetti
 use straightway_proxy::route_tls;
 
 use crate::scenario::setting::Setting;
-use crate::world::crates::CARGO_PATH;
+use crate::world::packages::LockKind;
 use crate::world::releases::TEAM;
 use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN};
 
@@ -36,8 +36,11 @@ impl MirrorSettings {
             return Vec::new();
         }
         let python = self.edits.contains(&Setting::PythonMirror).then_some("pypi");
-        let cargo = self.edits.contains(&Setting::CargoMirror).then_some("crates");
-        let kinds = ["huggingface", "docker", "npm"].into_iter().chain(python).chain(cargo);
+        let mut kinds: Vec<_> =
+            ["huggingface", "docker", "npm"].into_iter().chain(python).collect();
+        if self.edits.contains(&Setting::LockMirrors) {
+            kinds.extend(LockKind::ALL.map(LockKind::preset));
+        }
         let mut routes = Vec::new();
         for kind in kinds {
             // It comes first, because the keys of an origin are attributed to its first mirror.
@@ -65,9 +68,9 @@ impl MirrorSettings {
         let preset = straightway_mirrors::find_preset(kind).expect("a preset");
         let path = match kind {
             "npm" => NPM_PATH.to_owned(),
-            "crates" => CARGO_PATH.to_owned(),
             "pypi" => format!("{PYTHON_PATH}/simple/"),
-            _ => String::new(),
+            "huggingface" | "docker" => String::new(),
+            _ => format!("/{kind}/"),
         };
         let mut origins = vec![format!("{}{path}", self.service_url)];
         if self.edits.contains(&Setting::FurtherOrigin) {
@@ -78,7 +81,8 @@ impl MirrorSettings {
         route.offline = self.is_offline;
         route.policy.default_lifetime = Some(NAME_LIFETIME);
         route.policy.not_found_lifetime = None;
-        for setting in &self.edits {
+        // The patterns of the other settings are no names of those kinds.
+        for setting in self.edits.iter().filter(|setting| **setting != Setting::LockMirrors) {
             self.edit(&mut route, kind, *setting);
         }
         route
@@ -172,7 +176,7 @@ impl MirrorSettings {
             | Setting::NoRoute
             | Setting::OpenRoutes
             | Setting::PythonMirror
-            | Setting::CargoMirror => {}
+            | Setting::LockMirrors => {}
         }
     }
 }

@@ -175,6 +175,11 @@ impl Node {
         }
     }
 
+    /// As [`KeepHealth::losses`], for versions of any kind.
+    pub(crate) fn lost_names(&self) -> Vec<String> {
+        self.artifacts.keeps.status.losses().iter().map(|loss| loss.name.clone()).collect()
+    }
+
     pub(crate) fn oldest_check(&self) -> Duration {
         self.artifacts.keeps.status.oldest_check_age()
     }

@@ -33,7 +33,8 @@ pub(crate) enum Setting {
     Offline,
     NoRoute,
     PythonMirror,
-    CargoMirror,
+    /// There is a mirror for each kind that is kept only by locks.
+    LockMirrors,
     OwnNames,
     /// Each mirror has a second route to its origin, which more clients may read.
     OpenRoutes,
@@ -44,7 +45,7 @@ pub(crate) enum Setting {
 }
 
 impl Setting {
-    /// All but those that only the scenarios of own packages, of crates and of the rules for versions use.
+    /// All but those that only the scenarios of own packages, of locks and of the rules for versions use.
     pub(crate) const ALL: [Self; 30] = [
         Self::Host,
         Self::Path,

@@ -1,8 +1,8 @@
 //! What surrounds a site: the published versions, the service that has them, and time.
 pub(crate) mod catalog;
-pub(crate) mod crates;
 mod hub_formats;
 pub(crate) mod key_collection;
+pub(crate) mod packages;
 pub(crate) mod releases;
 pub(crate) mod service;
 pub(crate) mod time;

@@ -1,15 +1,15 @@
-//! A hub, an image registry, registries of npm and cargo, and a Python index in one server, at two addresses.
+//! A hub, an image registry, a registry of npm, a Python index and a store of documents in one server, at two addresses.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
 use super::catalog::{File, MANIFEST_TYPE, Repository, Version, integrity, sha256};
-use super::crates::{self, CARGO_PATH, Crate};
 use super::hub_formats;
 use super::releases::{Build, Kind, TEAM};
 use super::wall_clock::simulated;
@@ -153,8 +153,7 @@ pub(crate) struct ServiceState {
     /// The number of the version that each default tag names, unless that is 0.
     pub(crate) tags: BTreeMap<Repository, u8>,
     pub(crate) withdrawn: BTreeSet<Version>,
-    pub(crate) withdrawn_crates: BTreeSet<Crate>,
-    /// The documents that a test has published, by their paths.
+    /// The documents that a test has published, by their decoded paths.
     pub(crate) documents: BTreeMap<String, Document>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
     pub(crate) link_query: &'static str,
@@ -230,16 +229,11 @@ impl ServiceState {
             self.stranger_requests.push(path.clone());
             return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
         }
-        if let Some(document) = self.documents.get(&asked.target)
+        if let Some(document) =
+            self.documents.get(&*percent_decode_str(&asked.target).decode_utf8_lossy())
             && !self.is_down
         {
             return document.reply(asked);
-        }
-        if let Some(path) = path.strip_prefix(CARGO_PATH)
-            && !self.is_down
-        {
-            return crates::answer(asked, path, &self.withdrawn_crates)
-                .unwrap_or_else(|| Reply::status(404));
         }
         let found = Repository::ALL.into_iter().find_map(|repository| {
             Some((repository, path.split_once(&format!("/{}", repository.path()))?.1))

@@ -1,0 +1,175 @@
+//! What each kind must do that is kept by a lock. [`Run::check`] follows each step.
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+use straightway_artifacts::warm::KeepDuration;
+
+use super::{Run, Step, lock_of, prepare_bundles};
+use crate::node::commands::Bundle;
+use crate::scenario::{CatchUp, Setup};
+use crate::world::catalog::sha256;
+use crate::world::packages::{LockKind, Package};
+use crate::{ONE_TEST, offline_site};
+
+/// Longer than the pause between two scans for lost files.
+const SCAN_TIME: Duration = Duration::from_secs(40);
+
+#[test]
+fn deliveries_add_up_until_rm_unlists_a_version() {
+    for_each_kind(|kind, [old, new, _]| {
+        let mut near = Run::start(kind, connected_site(1));
+        let mut far = Run::start(kind, offline_site(1));
+        near.passes(&[Step::Keep(0, old)]);
+        let first = deliver(&near, &mut far, None);
+        near.passes(&[Step::Keep(0, new)]);
+        let update = deliver(&near, &mut far, Some(first));
+        let has_payload = |package: Package| {
+            let (_, payload) = package.files().pop().expect("a file");
+            memchr::memmem::find(&update.bytes, &payload).is_some()
+        };
+        assert_eq!([old, new].map(has_payload), [false, true]);
+        // The rows travel on from a site that has never seen the service's index.
+        deliver(&far, &mut Run::start(kind, offline_site(1)), None);
+        far.passes(&[Step::Restart, Step::Flood, Step::Remove(0, new), Step::Remove(0, old)]);
+    });
+}
+
+#[test]
+fn a_lock_with_a_wrong_hash_keeps_nothing() {
+    for_each_kind(|kind, [right, wrong, other]| {
+        let Some((hash, other_hash)) = wrong.locked_hash().zip(other.locked_hash()) else { return };
+        let mut run = Run::start(kind, connected_site(1));
+        let lock = lock_of(&[right, wrong]).replace(&hash, &other_hash);
+        // The second attempt finds the files in the cache.
+        for _ in 0..2 {
+            let refusal = run.warm(0, lock.clone(), KeepDuration::Forever).expect_err("a refusal");
+            assert!(refusal.detail.contains("lock"), "{refusal}");
+            assert_eq!(run.kept_names(0).expect("a list"), [""; 0]);
+        }
+        run.passes(&[Step::Keep(0, wrong)]);
+    });
+}
+
+#[test]
+fn a_lock_releases_only_the_versions_that_no_other_lock_holds() {
+    for_each_kind(|kind, [old, new, _]| {
+        let mut run = Run::start(kind, connected_site(1));
+        run.passes(&[Step::Keep(0, old), Step::Keep(0, new), Step::Withdraw(old), Step::Restart]);
+        run.passes(&[Step::Release(0, new), Step::Flood, Step::Release(0, old)]);
+        assert_eq!(run.site.machines[0].node().expect("a node").kept_bytes(), 0);
+    });
+}
+
+#[test]
+fn a_version_that_has_lost_a_file_is_named_by_health_and_unlisted() {
+    for_each_kind(|kind, [whole, lost, _]| {
+        prepare_bundles(kind);
+        let mut run = Run::start(kind, offline_site(1));
+        run.passes(&[Step::ImportBoth(0, whole, lost)]);
+        let (path, bytes) = lost.files().pop().expect("a file");
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let parts = [decoded(&path), sha256(&bytes)];
+        let is_lost = |key: &String| parts.iter().any(|part| decoded(key).contains(part));
+        run.site.lose_keys(0, run.site.keys(0).into_iter().filter(is_lost));
+        run.site.timeline.pass(SCAN_TIME);
+        assert_eq!(run.losses(0), [lost.name()]);
+        let view = run.view(0, kind.packages().collect()).expect("a view");
+        assert_eq!(view.served, BTreeSet::from([whole]));
+        assert!(kind.index_path().is_none() || view.listed.keys().eq([&whole]), "{view:?}");
+        run.passes(&[Step::Import(0, lost)]);
+        run.site.timeline.pass(SCAN_TIME);
+        assert_eq!(run.losses(0), [""; 0]);
+    });
+}
+
+#[test]
+fn a_cluster_serves_its_keeps_without_any_one_member() {
+    for_each_kind(|kind, [old, new, _]| {
+        let mut near = Run::start(kind, connected_site(3));
+        let mut far = Run::start(kind, offline_site(3));
+        near.passes(&[Step::Keep(1, new)]);
+        deliver(&near, &mut far, None);
+        for run in [&mut near, &mut far] {
+            for pick in 0..3 {
+                run.passes(&[Step::Kill(pick)]);
+                run.take(Step::Return(CatchUp::ByLog)).expect("a start");
+            }
+            run.passes(&[Step::Remove(2, old)]);
+        }
+    });
+}
+
+#[test]
+fn versions_are_kept_only_once_all_members_can_read_their_records() {
+    for_each_kind(|kind, [locked, imported, _]| {
+        prepare_bundles(kind);
+        let mut run = Run::start(kind, connected_site(3));
+        let steps = [Step::Import(0, imported), Step::Keep(1, locked)];
+        run.site.network.hides_later_kinds.store(true, Ordering::Relaxed);
+        // A list of GitHub's addresses is kept by its paths instead.
+        let refused = if kind == LockKind::GitHub { &steps[..1] } else { &steps };
+        for step in refused {
+            let refusal = run.take(*step).expect_err("a refusal").detail;
+            assert!(refusal.contains("until all members run this release"), "{step:?}: {refusal}");
+        }
+        for index in 0..3 {
+            assert!(run.site.keys(index).iter().all(|key| !key.contains("1.10")));
+            assert_eq!(run.kept_names(index).expect("a list"), [""; 0]);
+        }
+        run.site.network.hides_later_kinds.store(false, Ordering::Relaxed);
+        run.passes(&steps);
+    });
+}
+
+#[test]
+fn addresses_that_were_kept_as_paths_before_an_upgrade_are_released_by_their_list() {
+    let _alone = ONE_TEST.lock();
+    let release = Package(LockKind::GitHub, 0);
+    let mut run = Run::start(release.0, connected_site(2));
+    run.site.network.hides_later_kinds.store(true, Ordering::Relaxed);
+    run.take(Step::Keep(0, release)).expect("a keep");
+    let paths = release.files().into_iter().map(|(path, _)| release.0.root() + &path);
+    assert_eq!(BTreeSet::from_iter(run.kept_names(0).expect("a list")), paths.collect());
+    run.site.network.hides_later_kinds.store(false, Ordering::Relaxed);
+    run.passes(&[Step::Release(1, release)]);
+}
+
+/// Runs `test` with the three versions of each kind.
+fn for_each_kind(test: impl Fn(LockKind, [Package; 3])) {
+    let _alone = ONE_TEST.lock();
+    for kind in LockKind::ALL {
+        println!("{kind:?}");
+        test(kind, [0, 1, 2].map(|number| Package(kind, number)));
+    }
+}
+
+fn connected_site(members: usize) -> Setup {
+    Setup { is_offline: false, ..offline_site(members) }
+}
+
+/// Carries all that `near` keeps to `far`, as an update if there is an `earlier` bundle.
+#[track_caller]
+fn deliver(near: &Run, far: &mut Run, earlier: Option<Bundle>) -> Bundle {
+    let since = earlier.map(|bundle| bundle.files).unwrap_or_default();
+    let exporting = near.spawn(0, |node| async move { node.back_up(since).await });
+    let bundle = near.end(exporting).expect("a bundle");
+    assert_eq!(bundle.warnings, [""; 0]);
+    let bytes = bundle.bytes.clone();
+    let importing =
+        far.spawn(0, |node| async move { node.import_with_pause(bytes, async {}).await });
+    far.end(importing).expect("an import");
+    far.holds.extend(near.kept().into_iter().map(|package| (package, None)));
+    far.check().unwrap_or_else(|violation| panic!("{violation}"));
+    bundle
+}
+
+impl Run {
+    #[track_caller]
+    fn passes(&mut self, steps: &[Step]) {
+        if let Err(failure) = self.take_all(steps) {
+            panic!("{failure}");
+        }
+    }
+}
