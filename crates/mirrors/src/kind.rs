@@ -96,6 +96,14 @@ impl RecordKind {
         !self.syntax().version.is_empty()
     }
 
+    /// The argument with which a message tells the user to warm the artifact or the path `name`.
+    pub fn warm_argument(name: &str) -> &str {
+        match name.split_once(':').and_then(|(prefix, _)| Self::of(prefix)) {
+            Some(kind) if !kind.is_warmed_by_name() => "--file LOCK",
+            _ => name,
+        }
+    }
+
     /// Lists the prefixes of all kinds for a message, as in `pypi: and npm:`.
     pub fn list_prefixes() -> String {
         list(Self::syntaxes(Self::ALL.iter()).map(|syntax| format!("{}:", syntax.prefix)), "and")

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::File;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::key::ResponseKey;
 
@@ -360,7 +361,7 @@ impl Verification {
         } else if needs_import {
             "import it again".to_owned()
         } else {
-            format!("run straightway warm {name}")
+            format!("run straightway warm {}", RecordKind::warm_argument(&name))
         };
         let member_advice =
             if lacks_member { "bring all members back and repeat the command, or " } else { "" };

@@ -7,6 +7,7 @@ use straightway_artifacts::keep::messages::ReplicaShortage;
 use straightway_artifacts::stored::{Artifact, ArtifactFile, MissingReason};
 use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::probe::{LATEST_CLIENTS, PullClient, PullStats};
 
 use crate::objects::MissingMember;
@@ -185,7 +186,8 @@ impl KeptState {
             );
         }
         let name = if self.lost { versioned_name.to_owned() } else { input_name.to_string() };
-        format!("{recovery_hint}fetch the rest with: straightway warm {name}")
+        let argument = RecordKind::warm_argument(&name);
+        format!("{recovery_hint}fetch the rest with: straightway warm {argument}")
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use straightway_ledger::File;
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::keep::RefetchError;
 use straightway_proxy::redacted;
 
@@ -115,8 +116,10 @@ impl Refetcher {
         }
         if !previous_attempts.has_warned {
             tracing::warn!(
+                name,
                 reason,
-                "kept files are lost, and the node could not fetch them again without a login; it goes on trying. Bring their disk or member back, import them, or run: straightway warm {name}",
+                "kept files are lost, and the node could not fetch them again without a login; it goes on trying. Bring their disk or member back, import them, or run: straightway warm {}",
+                RecordKind::warm_argument(name),
             );
         }
         RefetchAttempts { has_failed: true, has_warned: true, ..attempts }

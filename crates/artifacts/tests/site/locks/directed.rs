@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use straightway_artifacts::warm::KeepDuration;
+use straightway_artifacts::warm::{KeepDuration, WarmTarget};
 
 use super::{Run, Step, lock_of, prepare_bundles};
-use crate::node::commands::Bundle;
+use crate::node::commands::{Bundle, targets_in};
+use crate::run::AFTERMATH;
 use crate::scenario::{CatchUp, Setup};
 use crate::world::catalog::sha256;
 use crate::world::packages::{LockKind, Package};
@@ -68,12 +69,7 @@ fn a_version_that_has_lost_a_file_is_named_by_health_and_unlisted() {
         prepare_bundles(kind);
         let mut run = Run::start(kind, offline_site(1));
         run.passes(&[Step::ImportBoth(0, whole, lost)]);
-        let (path, bytes) = lost.files().pop().expect("a file");
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let parts = [decoded(&path), sha256(&bytes)];
-        let is_lost = |key: &String| parts.iter().any(|part| decoded(key).contains(part));
-        run.site.lose_keys(0, run.site.keys(0).into_iter().filter(is_lost));
-        run.site.timeline.pass(SCAN_TIME);
+        run.lose_last_file(lost);
         assert_eq!(run.losses(0), [lost.name()]);
         let view = run.view(0, kind.packages().collect()).expect("a view");
         assert_eq!(view.served, BTreeSet::from([whole]));
@@ -81,6 +77,33 @@ fn a_version_that_has_lost_a_file_is_named_by_health_and_unlisted() {
         run.passes(&[Step::Import(0, lost)]);
         run.site.timeline.pass(SCAN_TIME);
         assert_eq!(run.losses(0), [""; 0]);
+    });
+}
+
+#[test]
+fn verify_advises_a_command_that_brings_a_lost_file_back() {
+    for_each_kind(|kind, [lost, ..]| {
+        let mut run = Run::start(kind, connected_site(1));
+        run.take(Step::Keep(0, lost)).expect("a keep");
+        run.site.service.state().is_down = true;
+        run.lose_last_file(lost);
+        let verifying = run.spawn(0, |node| async move { node.verify(lost.name()).await });
+        let advice = run.end(verifying).expect("a report").artifacts.remove(0).advice;
+        let advice = advice.expect("a loss");
+        let (_, argument) = advice.split_once("straightway warm ").expect("a command");
+        let argument = argument.to_owned();
+        run.site.service.state().is_down = false;
+        run.site.timeline.pass(AFTERMATH);
+        let warming = run.spawn(0, |node| async move {
+            let targets = match &*argument {
+                "--file LOCK" => targets_in(&lock_of(&[lost]))?,
+                name => vec![WarmTarget::read(name, &*node)?],
+            };
+            node.warm_targets(targets, None, None).await
+        });
+        run.end(warming).expect("a repair");
+        run.site.timeline.pass(SCAN_TIME);
+        run.check().expect("a sound node");
     });
 }
 
@@ -166,6 +189,16 @@ fn deliver(near: &Run, far: &mut Run, earlier: Option<Bundle>) -> Bundle {
 }
 
 impl Run {
+    /// Takes a file from a single node, and waits until that has noticed.
+    fn lose_last_file(&self, package: Package) {
+        let (path, bytes) = package.files().pop().expect("a file");
+        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let parts = [decoded(&path), sha256(&bytes)];
+        let is_lost = |key: &String| parts.iter().any(|part| decoded(key).contains(part));
+        self.site.lose_keys(0, self.site.keys(0).into_iter().filter(is_lost));
+        self.site.timeline.pass(SCAN_TIME);
+    }
+
     #[track_caller]
     fn passes(&mut self, steps: &[Step]) {
         if let Err(failure) = self.take_all(steps) {
