@@ -191,7 +191,7 @@ impl LockBuilder {
                 ));
             }
             (known, hash) if known.map(String::len) < hash.map(String::len) => {
-                *known_hashes = hashes
+                *known_hashes = hashes;
             }
             _ => {}
         }

@@ -95,10 +95,10 @@ impl PixiLock {
                 }
                 ("platforms", [field]) if field == "name" => platform_name = Some(value.to_owned()),
                 ("platforms", [field]) if field == "subdir" => {
-                    platform_subdir = Some(value.to_owned())
+                    platform_subdir = Some(value.to_owned());
                 }
                 ("platforms", []) => {
-                    file.subdirs.extend(platform_name.take().zip(platform_subdir.take()))
+                    file.subdirs.extend(platform_name.take().zip(platform_subdir.take()));
                 }
                 ("environments", [_, field]) if field == "indexes" && !is_null(value) => {
                     environment.python_indexes.push(index_url(value));

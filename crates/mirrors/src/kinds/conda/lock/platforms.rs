@@ -51,7 +51,7 @@ pub(super) fn check_machines(
     if missing.is_empty() {
         return Ok(());
     }
-    let locked = Vec::from_iter(subdirs.iter().copied()).join(", ").escape_debug().to_string();
+    let locked = subdirs.iter().copied().collect::<Vec<_>>().join(", ").escape_debug().to_string();
     let message = format!(
         "the lock has no conda packages for {}, only for {locked:.200}; add the platform to the project and make the lock again, or choose another with --platform",
         missing.join(" or "),

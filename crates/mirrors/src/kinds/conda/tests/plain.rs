@@ -190,7 +190,7 @@ fn versions_are_in_the_order_of_conda_with_prereleases_first() {
     let releases = "0.4 0.4.1 0.9.6 0.960923 1.1+a 1.1 1.1+2 1.1+10 1.1.0post1 1.1.1b 1.1.1w 1.1post1 1_2 2024a 2024b 1!0.4.1";
     let mut versions: Vec<_> = prereleases.split(' ').chain(releases.split(' ')).collect();
     versions.reverse();
-    assert_eq!(Conda.version_order(&versions), Vec::from_iter((0..versions.len()).rev()));
+    assert_eq!(Conda.version_order(&versions), (0..versions.len()).rev().collect::<Vec<_>>());
     assert_eq!(Conda.version_order(&["1.0.0", "1", "1.0"]), [0, 1, 2]);
 }
 
