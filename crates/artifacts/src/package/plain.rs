@@ -32,12 +32,14 @@ pub(super) async fn list(
         let mut request = lister.build_get(format!("{}{}", wanted.index, file.path));
         let head = ClientRequest { method: Method::HEAD, ..request.clone() };
         let attempt = || lister.retries.open(lister.requests, &head);
+        let mut alias = None;
         let len = match lister.retries.run(attempt).await {
             Ok(response) if is_by_tag => {
                 let location = response.header(CONTENT_LOCATION);
                 let path = location.and_then(|link| lister.requests.resolve_link(&head.path, link));
                 let reason =
                     "does not lead to a release; try again in a few minutes, or name its tag";
+                alias = Some(request.clone());
                 request.path = path.ok_or_else(|| WarmError::unusable(&head.path, reason))?;
                 None
             }
@@ -61,8 +63,11 @@ pub(super) async fn list(
                 )
             })?);
         }
-        let file =
-            WantedResponse { allowed_hashes: file.hashes, ..WantedResponse::file(request, len) };
+        let file = WantedResponse {
+            alias,
+            allowed_hashes: file.hashes,
+            ..WantedResponse::file(request, len)
+        };
         lister.wanted_responses.push(file);
     }
     let Some(package) = wanted.locked else { return name_or_error(wanted, resolved_name) };

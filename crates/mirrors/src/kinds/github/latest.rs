@@ -16,16 +16,16 @@ impl PlainFiles for Releases {
     }
 
     fn write(&self, index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
-        let tag = inputs.default_version?;
         let folder = percent_decode(&index.folder);
         let mut documents = WrittenDocuments::new();
-        for record in inputs.records.iter().filter(|record| record.version == tag) {
+        // An asset that the last delivery lacks stays that of an earlier one, whose list must still install.
+        for record in inputs.records.iter().filter(|record| record.tags.contains(LATEST)) {
             for file in &record.files {
                 let asset = WrittenDocument::File(record.path_of(file));
                 documents.insert(format!("{folder}{}", file.name), asset);
             }
         }
-        Some(documents)
+        (!documents.is_empty()).then_some(documents)
     }
 
     /// An installer would take a 404 to mean that the release has no build for its machine.

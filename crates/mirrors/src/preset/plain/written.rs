@@ -19,7 +19,8 @@ pub struct WrittenIndex {
 /// All that the documents of a [`WrittenIndex`] depend on.
 #[derive(Debug)]
 pub struct IndexInputs<'a> {
-    /// The records of the package, or of the whole mirror. A file that clients cannot get is left out of its record.
+    /// The records of the package, or of the whole mirror. A file that clients cannot get is left out of its record. A record has
+    /// each tag that has ever led to it, and the one that got a tag last is the last.
     pub records: &'a [ArtifactRecord],
     /// The version that has the kind's [default tag](crate::PackageKind::default_tag).
     pub default_version: Option<&'a str>,

@@ -16,7 +16,9 @@ use futures_util::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Response, StatusCode};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::{ArtifactRecord, Audience, RecordReason, RecordedFile};
+use straightway_mirrors::record::{
+    ArtifactRecord, Audience, RecordReason, RecordedFile, StoredRecord,
+};
 use straightway_mirrors::{
     ArtifactName, Checksum, ChecksumAlgorithm, IndexInputs, PlainFiles, Preset, WrittenDocument,
     WrittenIndex,
@@ -172,7 +174,7 @@ async fn survey(records: &RecordReader<'_>, index: &WrittenIndex) -> Survey {
     for (record_position, record) in records.all().into_iter().enumerate() {
         for (file_position, file) in record.artifact.files.iter().enumerate() {
             let has_row = file.rows.iter().any(|row| row.index.starts_with(&index.folder));
-            if !is_open(route, file) || index.package.is_none() && !has_row {
+            if !is_open(route, &record.artifact, file) || index.package.is_none() && !has_row {
                 continue;
             }
             replaces_stored |= index.package.is_some() || record.reason == RecordReason::Imported;
@@ -196,8 +198,11 @@ async fn survey(records: &RecordReader<'_>, index: &WrittenIndex) -> Survey {
 }
 
 /// Whether the clients of `route` got `file` without a login of their own when it was kept or imported.
-fn is_open(route: &Route, file: &RecordedFile) -> bool {
-    file.readers.audience("") == Audience::All
+fn is_open(route: &Route, record: &ArtifactRecord, file: &RecordedFile) -> bool {
+    // A route with credentials has files of its own, and those that it has imported before it got them.
+    let reads_shared_files =
+        route.key_scope().is_empty() || record.import_routes.contains(&route.key_path());
+    reads_shared_files && file.readers.audience("") == Audience::All
         || file.readers.audience(&route.key_path()) != Audience::Logins
 }
 
@@ -219,17 +224,23 @@ async fn write(
     let absent_files = survey.absent_files.clone();
     let write = move || {
         let root = route.root().unwrap_or_default();
-        let mut listed = Vec::<ArtifactRecord>::new();
+        let mut listed = Vec::new();
         for (record_position, record) in all_records.for_root(&root).enumerate() {
-            let files = record.artifact.files.iter().enumerate();
-            let mut open_files = files.filter(|(_, file)| is_open(&route, file)).peekable();
-            if open_files.peek().is_some() {
-                let stored_files = open_files
-                    .filter(|(position, _)| !absent_files.contains(&(record_position, *position)));
-                let files = stored_files.map(|(_, file)| file.clone()).collect();
-                listed.push(ArtifactRecord { files, ..record.artifact.clone() });
+            let StoredRecord { artifact, tags, .. } = record;
+            if !artifact.files.iter().any(|file| is_open(&route, artifact, file)) {
+                continue;
             }
+            let mut copy =
+                ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };
+            let mut positions = (0..).map(|file_position| (record_position, file_position));
+            copy.files.retain(|file| {
+                positions.next().is_some_and(|position| !absent_files.contains(&position))
+                    && is_open(&route, artifact, file)
+            });
+            listed.push((tags.values().map(|target| target.since_ms).max(), copy));
         }
+        listed.sort_by_key(|(tagged_ms, _)| *tagged_ms);
+        let listed: Vec<_> = listed.into_iter().map(|(_, record)| record).collect();
         let default_version = default_version.as_deref();
         let documents =
             kind.write(&index, &IndexInputs { records: &listed, default_version, changed_ms });

@@ -141,3 +141,24 @@ fn only_the_dashboard_keeps_a_stored_release_by_its_name() {
     });
     assert_eq!(kept_names(&near), ["github:team/tool@v1"]);
 }
+
+#[test]
+fn latest_outlasts_its_repository_and_a_delivery_of_another_asset() {
+    let dir = folder();
+    let dir = dir.path();
+    let service = Origin::start();
+    let near = node(dir, "near", &service, &[]);
+    let far = node(dir, "far", &service, &["--offline"]);
+    publish(&service, "v1", "first");
+    done(keep(&near, dir, "forever", &format!("/github{LATEST}")));
+    deliver(&near, &far, dir);
+    service.decides(LATEST, |_| Reply::status(404));
+    assert_eq!(get(&near, LATEST), "first");
+
+    let [other, other_asset] = [LATEST, &asset("v2")].map(|path| format!("{path}.exe"));
+    service.decides(&other_asset, |_| Reply::ok("second"));
+    service.decides(&other, move |_| Reply::status(302).with(format!("location: {other_asset}")));
+    done(keep(&near, dir, "forever", &format!("/github{other}")));
+    deliver(&near, &far, dir);
+    assert_eq!([get(&far, LATEST), get(&far, &other)], ["first", "second"]);
+}
