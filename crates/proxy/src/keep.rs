@@ -18,6 +18,7 @@ use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes};
 
 pub use crate::mirror::kept::TrialOutcome;
+pub use crate::origin::accounts::WARM_TO_REPLACE;
 pub use crate::store::error::StoreError;
 pub use crate::store::kept::{Completeness, KEPT_ELSEWHERE_MARKER, StemSummary};
 pub use crate::store::key_secret::KeySecret;

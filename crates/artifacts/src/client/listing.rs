@@ -59,6 +59,8 @@ pub(crate) struct WantedResponse {
     pub(crate) allowed_hashes: Vec<LockHash>,
     /// Whether the node needs the response only until it has made the records, so that a keep leaves it out.
     pub(crate) is_only_for_records: bool,
+    /// Whether it is the file of a version, which its service may replace.
+    pub(crate) is_replaceable: bool,
     /// The results of fetching the request and its `alias`. Empty until both responses have been received.
     pub(crate) receipts: Vec<ResponseSummary>,
 }
@@ -102,6 +104,7 @@ impl WantedResponse {
             digest: None,
             allowed_hashes: Vec::new(),
             is_only_for_records: false,
+            is_replaceable: false,
             receipts: Vec::new(),
         }
     }

@@ -15,6 +15,7 @@ use straightway_proxy::explain::{
     CHECK_COMMAND, CheckReport, CheckedResponse, EXPLAIN_HEADER, WITH_SIZES_HEADER,
 };
 use straightway_proxy::extent::is_partial;
+use straightway_proxy::keep::WARM_TO_REPLACE;
 use straightway_proxy::{
     BucketPage, HIDDEN_FAILURE_HEADER, Reason, WARM_FOR_ANY_HOST, WARM_HEADER, is_over_allowance,
     retry_after_secs,
@@ -50,6 +51,8 @@ pub(crate) struct ClientRequest {
     /// Whether the node should cache the response in a form that it can serve under any of its host names. This matters for documents that
     /// contain the node's own URL.
     pub(crate) is_for_any_host: bool,
+    /// Whether the service's bytes may replace those of a kept file.
+    pub(crate) replaces_kept: bool,
 }
 
 /// Whether a response was a cache hit, newly cached, or not cached, according to its `Cache-Status` header.
@@ -91,13 +94,18 @@ impl ClientRequest {
             accept: None,
             login: login.cloned(),
             is_for_any_host: false,
+            replaces_kept: false,
         }
     }
 
     fn headers(&self) -> HeaderMap {
         let mut headers =
             HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(USER_AGENT_VALUE))]);
-        let warming_value = if self.is_for_any_host { WARM_FOR_ANY_HOST } else { "?1" };
+        let warming_value = match self {
+            Self { is_for_any_host: true, .. } => WARM_FOR_ANY_HOST,
+            Self { replaces_kept: true, .. } => WARM_TO_REPLACE,
+            _ => "?1",
+        };
         headers.insert(WARM_HEADER, HeaderValue::from_static(warming_value));
         headers.extend(self.accept.map(|accept| (ACCEPT, HeaderValue::from_static(accept))));
         headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));

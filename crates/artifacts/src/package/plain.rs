@@ -2,8 +2,8 @@
 use http::Method;
 use http::header::CONTENT_LOCATION;
 use straightway_mirrors::{
-    ArtifactName, FetchPlan, FetchStep, Origin, PlainFiles, ReadDocuments, SharedIndex,
-    WantedVersion,
+    ArtifactName, FetchPlan, FetchStep, FreshnessClass, Origin, PlainFiles, ReadDocuments,
+    SharedIndex, WantedVersion,
 };
 
 use crate::client::error::WarmError;
@@ -33,6 +33,8 @@ pub(super) async fn list(
         let head = ClientRequest { method: Method::HEAD, ..request.clone() };
         let attempt = || lister.retries.open(lister.requests, &head);
         let mut alias = None;
+        let resource = wanted.name.kind.classify(&file.path, "");
+        let is_replaceable = resource.is_some_and(|it| it.class == FreshnessClass::Revalidate);
         let len = match lister.retries.run(attempt).await {
             Ok(response) if is_by_tag => {
                 let location = response.header(CONTENT_LOCATION);
@@ -65,6 +67,7 @@ pub(super) async fn list(
         }
         let file = WantedResponse {
             alias,
+            is_replaceable,
             allowed_hashes: file.hashes,
             ..WantedResponse::file(request, len)
         };

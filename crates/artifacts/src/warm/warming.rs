@@ -5,6 +5,7 @@ mod indexes;
 mod item;
 mod keeping;
 mod needed;
+mod replace;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -159,7 +160,9 @@ impl<'a> WarmRun<'a> {
                 self.renew(lease).await?;
             }
             self.confirm_stored().await?;
-            pending_items = self.select_items(|item| item.is_missing() && item.may_be_stored());
+            pending_items = self.select_items(|item| {
+                item.is_missing() && item.may_be_stored() && !item.differs_from_kept()
+            });
             let remaining = (self.bytes_of(&pending_items), pending_items.len());
             if pending_items.is_empty()
                 || remaining >= previous_remaining
@@ -169,6 +172,7 @@ impl<'a> WarmRun<'a> {
             }
             previous_remaining = remaining;
         }
+        self.replace_kept(lease).await?;
         self.warn_of_logins().await?;
         self.report_missing(lease.is_some());
         self.warn_of_dependencies().await

@@ -29,6 +29,8 @@ use crate::upstream::{
 pub(crate) const BACKGROUND_HEADER: &str = "straightway-background";
 /// The [`BACKGROUND_HEADER`] value of a question about a right.
 pub(crate) const BACKGROUND_PROOF: &str = "proof";
+/// The [`WARM_HEADER`] value with which a keep replaces the kept bytes of a file that its service has changed.
+pub const WARM_TO_REPLACE: &str = "replace";
 /// The [`WARM_HEADER`] value of a repair, which is held back only in the background.
 pub(crate) const WARM_FOR_REPAIR: &str = "repair";
 /// The node's own work leaves `1 / CLIENT_SHARE_DIVISOR` of a quota to clients.

@@ -54,6 +54,11 @@ impl WarmItem {
         !self.is_stored && !self.response.receipts.is_empty()
     }
 
+    /// Whether the node has delivered the service's bytes without storing them, because it keeps others under that path.
+    pub(super) fn differs_from_kept(&self) -> bool {
+        self.response.is_replaceable && self.is_kept && self.not_stored_reason().is_some()
+    }
+
     /// The reason that the node has given for not storing the response.
     pub(super) fn not_stored_reason(&self) -> Option<Reason> {
         self.response.receipts.iter().find_map(|receipt| match receipt.outcome {

@@ -24,11 +24,12 @@ use crate::mirror::entries::{
 };
 use crate::mirror::hub::HubReader;
 use crate::mirror::service_calls::IndexReadError;
-use crate::request::ProxyRequest;
+use crate::origin::accounts::WARM_TO_REPLACE;
 use crate::request::mirrored::{
     DIGEST_HEADER, IMPORTED_HEADER, MirrorRequest, MirrorStep, SharedBodyId, WITNESS_HEADER,
     name_grants_access, parse_header, set_header,
 };
+use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::upstream::OriginError;
 
 /// A request for an entry that may be kept.
@@ -126,7 +127,8 @@ impl KeptGuard<'_> {
             return forbid_storing(headers);
         };
         let Some((_, file)) = records.kept_file(place) else { return };
-        if request.is_warming() && records.source.is_leased_through(request.key(), &request.route) {
+        let replaces = request.headers.get(WARM_HEADER).is_some_and(|it| it == WARM_TO_REPLACE);
+        if replaces && records.source.is_leased_through(request.key(), &request.route) {
             return;
         }
         if request.is_warming() && !is_other_file(headers, file) && !self.is_stored_whole().await {

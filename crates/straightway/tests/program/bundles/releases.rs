@@ -95,6 +95,9 @@ fn only_a_keep_replaces_a_kept_asset() {
     done(keep(&near, dir, "forever", &list));
     publish(&service, "nightly", "friday");
     assert_eq!(get(&near, &asset("nightly")), "friday");
+    done(run(&near, dir, &["warm", "--file", "-"], list.as_bytes()));
+    service.decides(&asset("v9"), |_| Reply::status(404));
+    assert_refused(&keep(&near, dir, "1h", &format!("{list}/github{}", asset("v9"))), "404");
     deliver(&near, &far, dir);
     assert_eq!(get(&far, &asset("nightly")), "monday");
     done(keep(&near, dir, "forever", &list));
