@@ -5,7 +5,7 @@ use straightway_ledger::{
     Addition, FileRole, Hold, HoldEnd, HoldOwner, HoldSelector, Item, ItemId, Ledger, NewHold,
     Precondition, Removal, Text,
 };
-use straightway_mirrors::{ArtifactName, Family, HubRequest, is_commit};
+use straightway_mirrors::{ArtifactName, Family, HubRequest, Preset, is_commit};
 
 use super::views::versions_of;
 use crate::ledger::tag_owner;
@@ -24,19 +24,14 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
     }
 }
 
-/// Selects the holds that `lock` has on the plain files which it calls `name`. That may lack the channel or folder with which the name at the
-/// mirror begins, and may have a tag in place of the version.
-fn plain_holds_of_lock(ledger: &Ledger, name: &ArtifactName, lock: &str) -> Vec<HoldSelector> {
+/// Selects all holds that `lock` has on the versions of `kind`. A lock of plain files does not tell their names at the mirror, which may
+/// begin with a channel or a folder, or have a version in place of a tag.
+fn holds_of_lock(ledger: &Ledger, kind: &'static dyn Preset, lock: &str) -> Vec<HoldSelector> {
     let owner = HoldOwner::Lock(lock.into());
-    let is_by_tag = name.version.as_deref() == name.kind.family().recorded_tag();
-    let is_selected = |(id, item): &(&ItemId, &Item)| {
-        matches!(id, ItemId::Version(repository, version)
-            if (is_by_tag || name.version.as_deref() == Some(version)) && name.ends(&repository.name))
-            && item.holds().any(|hold| hold.owner == owner)
-    };
-    let all = ArtifactName::all(name.kind);
-    let selected = versions_of(ledger, &all).filter(is_selected);
-    selected.map(|(id, _)| HoldSelector::One(id.clone(), owner.clone())).collect()
+    let all = ArtifactName::all(kind);
+    let held =
+        versions_of(ledger, &all).filter(|(_, item)| item.holds().any(|it| it.owner == owner));
+    held.map(|(id, _)| HoldSelector::One(id.clone(), owner.clone())).collect()
 }
 
 /// Selects the holds (the ledger entries that keep a version) that `--keep 0` releases for `name`.
@@ -53,7 +48,7 @@ pub(super) fn holds_released_by(
     if let Some((parsed_name, lock)) = parsed_name.as_ref().zip(lock)
         && parsed_name.kind.family().plain_files().is_some()
     {
-        return plain_holds_of_lock(ledger, parsed_name, lock);
+        return holds_of_lock(ledger, parsed_name.kind, lock);
     }
     let matches_typed_name =
         |hold: &Hold| hold.typed_names.iter().any(|typed_name| is_same_name(typed_name, name));

@@ -2,7 +2,7 @@
 //!
 //! During the download, a renewable *lease* protects the files for a few minutes at a time. The lasting keeps are created only once every
 //! file is stored. A failed run therefore never changes an earlier keep, and a killed run's lease expires by itself.
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -197,10 +197,20 @@ impl WarmRun<'_> {
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
         let mut released_keeps = Vec::<KeepSummary>::new();
         let mut unkept_targets = Vec::new();
+        // One request releases all plain files of a lock and a kind. This tells whether it has found any.
+        let mut had_holds = HashMap::new();
         for (index, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
+            let lock = lock_of(&state.target);
+            let group = lock.zip(plain_kind_of(&state.target));
             let KeepList { keeps: mut ended_keeps, tags, .. } =
-                keeper.end(&name, lock_of(&state.target)).await?;
+                if group.is_some_and(|group| had_holds.contains_key(&group)) {
+                    KeepList::default()
+                } else {
+                    keeper.end(&name, lock).await?
+                };
+            let is_released = group
+                .is_some_and(|group| *had_holds.entry(group).or_insert(!ended_keeps.is_empty()));
             self.tags.merge(tags);
             if let Some(path) = state.target.address_at(self.requests.0) {
                 ended_keeps.extend(keeper.end(&path, None).await?.keeps);
@@ -214,7 +224,7 @@ impl WarmRun<'_> {
             }
             let has_name =
                 |keep: &KeepSummary| keep.name == name || keep.typed_names.contains(&name);
-            if ended_keeps.is_empty() && !released_keeps.iter().any(has_name) {
+            if !is_released && ended_keeps.is_empty() && !released_keeps.iter().any(has_name) {
                 unkept_targets.push(index);
             }
             released_keeps.extend(ended_keeps);
@@ -292,6 +302,11 @@ fn lock_of(target: &WarmTarget) -> Option<&str> {
     }
 }
 
+fn plain_kind_of(target: &WarmTarget) -> Option<&'static str> {
+    let kind = target.name()?.kind;
+    kind.family().plain_files().map(|_| kind.about().name)
+}
+
 fn keep_name(target: &WarmTarget) -> String {
     match target {
         WarmTarget::Path(path) => path.clone(),
@@ -301,6 +316,12 @@ fn keep_name(target: &WarmTarget) -> String {
 
 /// Builds the error for releasing a target that is not kept. For an artifact name, the message lists the repository's kept versions.
 fn not_kept_error(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
+    if let WarmTarget::Locked(package) = target
+        && let Some(address) = &package.address
+    {
+        let reason = "has no keep to release for this list; give the whole list that has kept it";
+        return WarmError::unusable(address, reason);
+    }
     // For a package from a lock file, do not advise releasing the exact version, because that would also release it for other lock files.
     if lock_of(target).is_some() {
         let reason = "has no keep to release for this lock file; it was released or removed before, or another lock file has kept it";
