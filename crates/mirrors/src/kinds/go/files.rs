@@ -72,15 +72,13 @@ impl PlainFiles for Go {
 
     fn write(&self, index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
         let module = index.package.as_deref()?;
-        if inputs.records.is_empty() {
-            return None;
-        }
         // A client that took a version without an archive for the newest one could not build it.
         let usable: Vec<_> = inputs
             .records
             .iter()
             .filter(|record| is_exact(&record.version) && has_file(record, module, "zip"))
             .collect();
+        usable.first()?;
         let mut tagged: Vec<_> =
             usable.iter().map(|record| &*record.version).filter(|it| !is_pseudo(it)).collect();
         tagged.sort_by_cached_key(|version| versions::parse(version));

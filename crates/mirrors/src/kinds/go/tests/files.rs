@@ -130,7 +130,7 @@ fn only_versions_that_can_be_built_are_offered() {
     assert_eq!(latest.unwrap(), "a/%21b/@v/v1.10.0.info");
     let untagged = Some(format!("a/%21b/@v/{COMMIT}.info"));
     assert_eq!(written(&[(COMMIT, all)]), Some((String::new(), untagged)));
-    assert_eq!(written(&[("v1.0.0", "mod info")]), Some((String::new(), None)));
+    assert_eq!(written(&[("v1.0.0", "mod info")]), None);
     assert_eq!(written(&[]), None);
     assert_eq!(Go.written_index("a/@v/v1.0.0.info"), None);
 }
