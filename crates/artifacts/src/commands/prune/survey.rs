@@ -3,7 +3,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use straightway_ledger::{
-    ChangeTime, HoldOwner, Item, ItemId, Ledger, PruneObstacle, RepositoryId, VersionVector,
+    ChangeTime, HoldOwner, Item, ItemId, Ledger, PruneObstacle, RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
@@ -14,7 +14,7 @@ use super::rules::{PruneRules, VersionFacts, VersionPriority};
 use crate::hub::bases::{BaseNeed, NeededBases};
 use crate::inventory::{Inventory, LastPulls};
 use crate::ledger::SiteLedger;
-use crate::stored::Artifact;
+use crate::stored::{Artifact, ArtifactFile};
 
 /// The inputs for deciding which versions to prune among the repositories of one mirror kind.
 pub(super) struct PruneEvaluator<'a> {
@@ -151,8 +151,13 @@ impl PruneEvaluator<'_> {
         let mut holds = item.into_iter().flat_map(Item::holds);
         let may_be_locked =
             is_package(artifact) && holds.any(|hold| hold.owner == HoldOwner::Unknown);
+        // Other families share files among their versions.
+        let is_kept = |file: &ArtifactFile| {
+            let stem = file.stem().map(Text::from);
+            file.is_kept || is_package(artifact) && stem.is_some_and(|stem| ledger.is_held(&stem))
+        };
         let is_held_as_paths =
-            priority != VersionPriority::Kept && artifact.files.iter().any(|file| file.is_kept);
+            priority != VersionPriority::Kept && artifact.files.iter().any(is_kept);
         let is_own = item.is_some_and(Item::is_own);
         let is_named =
             |name: &ArtifactName| !name.is_beginning && name.selects(&artifact.name.repository);
@@ -245,5 +250,6 @@ fn is_package(artifact: &Artifact) -> bool {
 }
 
 fn has_tags_in_page(artifact: &Artifact) -> bool {
-    artifact.name.kind.family().package().and_then(PackageKind::default_tag).is_some()
+    let family = artifact.name.kind.family();
+    family.package().and_then(PackageKind::default_tag) != family.recorded_tag()
 }

@@ -116,6 +116,8 @@ fn a_list_releases_kept_paths_and_leaves_those_of_other_routes_as_paths() {
         ["/github", "/plain"].map(|route| format!("{route}{}", asset("v1")));
     let list = format!("{at_mirror}\r\n{at_route} # no mirror\r\n");
     done(run(&near, dir, &["warm", "--keep", "forever", &at_mirror], b""));
+    let plan = done(run(&near, dir, &["prune", "--unused-for", "1ms", "--json"], b""));
+    assert!(!String::from_utf8_lossy(&plan).replace(' ', "").contains("\"remove\":true"));
     done(keep(&near, dir, "forever", &list));
     assert_eq!(kept_names(&near), [&*at_mirror, &at_route, "github:team/tool@v1"]);
     done(keep(&near, dir, "0", &list));
