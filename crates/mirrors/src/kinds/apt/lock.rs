@@ -3,6 +3,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::file_names::package_and_version;
 use super::paths::{
     LIST_FORMS, RELEASE, SIGNED_RELEASE, is_list, is_release, split_at_dists, without_dot_segments,
 };
@@ -55,18 +56,12 @@ impl<'a> Download<'a> {
         Some(format!("{scheme}://{}", without_dot_segments(rest)))
     }
 
-    /// The name and the version of a binary package, without the epoch.
-    fn package(&self) -> Option<(String, String)> {
+    /// The name of the binary package that the line is about, if any.
+    fn package_name(&self) -> Option<&'a str> {
         let (stem, "deb" | "ddeb" | "udeb") = self.local_name.rsplit_once('.')? else {
             return None;
         };
-        let mut parts = stem.split('_').map(percent_decode);
-        let name = parts.next()?;
-        let version = parts.next()?;
-        Some((
-            name.into_owned(),
-            version.split_once(':').map_or(&*version, |(_, rest)| rest).into(),
-        ))
+        stem.split('_').next()
     }
 
     /// The hash as `ALGORITHM:HEX`, if the line has one.
@@ -103,16 +98,17 @@ struct Downloads {
 impl Downloads {
     fn add(&mut self, download: &Download<'_>, machines: &[TargetMachine]) -> Result<(), String> {
         let scheme = download.scheme;
-        match (download.url(), download.package()) {
-            (Some(url), Some(package)) => {
-                self.add_package(&url, package, download.hash()?, machines)?
+        match (download.url(), download.package_name()) {
+            // The name at the mirror counts, which for some vendors' files differs from apt's.
+            (Some(url), Some(name)) => {
+                match package_and_version(&percent_decode(file_name(&url))) {
+                    Some(version) => self.add_package(&url, version, download.hash()?, machines)?,
+                    None => self.leave_out(name, "the name of its file has no version"),
+                }
             }
             (Some(url), None) => self.add_index(&url),
-            (None, Some((name, _))) if matches!(scheme, "file" | "copy" | "cdrom") => {
-                self.warnings.insert(format!(
-                    "apt:{:.200} is left out, because it comes from a {scheme}: source; carry it separately",
-                    name.escape_debug().to_string()
-                ));
+            (None, Some(name)) if matches!(scheme, "file" | "copy" | "cdrom") => {
+                self.leave_out(name, &format!("it comes from a {scheme}: source"));
             }
             (None, Some(_)) => {
                 return Err(format!(
@@ -130,6 +126,12 @@ impl Downloads {
             return Err(format!("the file names more than {MAX_INDEXES} lists; split it"));
         }
         check_count(self.packages.len() + self.warnings.len())
+    }
+
+    fn leave_out(&mut self, name: &str, reason: &str) {
+        let name = name.escape_debug().to_string();
+        self.warnings
+            .insert(format!("apt:{name:.200} is left out, because {reason}; carry it separately"));
     }
 
     fn add_package(

@@ -1,4 +1,5 @@
 //! Debian's archives of packages.
+mod file_names;
 mod lock;
 mod paths;
 mod plain;

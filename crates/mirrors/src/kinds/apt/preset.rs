@@ -1,4 +1,5 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
+use super::file_names::{PACKAGE_EXTENSIONS, package_and_version};
 use super::paths::is_release;
 use super::{lock, version};
 use crate::client_setup::{ClientSetup, ClientToken};
@@ -14,8 +15,6 @@ use crate::resource::{FreshnessClass, Resource};
 use crate::subject::RequestedArtifact;
 use crate::ties::{IndexRelations, IndexedFile, PathAction};
 
-/// File extensions of binary and source packages.
-const PACKAGE_EXTENSIONS: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
 /// File name prefixes of apt's index lists.
 const INDEX_PREFIXES: [&str; 6] =
     ["Packages", "Sources", "Contents-", "Translation-", "Components-", "Commands-"];
@@ -98,16 +97,9 @@ impl Preset for Apt {
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
-        let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;
-        let (package, rest) = file.split_once('_').or_else(|| split_vendor_name(file))?;
-        let delimiters =
-            ["_", ".orig", ".debian.", ".tar.", ".diff."].into_iter().chain(PACKAGE_EXTENSIONS);
-        let version_end = delimiters.filter_map(|delimiter| rest.find(delimiter)).min()?;
-        Some(
-            RequestedArtifact::for_repository(package)
-                .with_version(&rest[..version_end])
-                .with_file(file),
-        )
+        let file = file_name(&path);
+        let (package, version) = package_and_version(file)?;
+        Some(RequestedArtifact::for_repository(&package).with_version(&version).with_file(file))
     }
 
     fn is_of_service(&self, path: &str) -> bool {
@@ -275,18 +267,4 @@ fn scan_packages() -> RowScanner {
             hex.clear();
         }
     })
-}
-
-/// Splits a name of the form `NAME-VERSION-ARCHITECTURE.deb`, which some vendors use, before its version.
-fn split_vendor_name(file: &str) -> Option<(&str, &str)> {
-    file.strip_suffix(".deb")?;
-    let mut splits = file.match_indices('-').map(|(dash, _)| (&file[..dash], &file[dash + 1..]));
-    splits.find(|(_, rest)| rest.starts_with(|first: char| first.is_ascii_digit()))
-}
-
-/// Whether a file is a binary package, or a part of a source package.
-fn is_package_file(name: &str) -> bool {
-    PACKAGE_EXTENSIONS.iter().any(|suffix| name.ends_with(suffix))
-        || name.contains(".tar.")
-        || name.contains(".diff.")
 }

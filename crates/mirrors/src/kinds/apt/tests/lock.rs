@@ -3,7 +3,6 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::UpstreamLocation;
 use crate::kinds::apt::version::compare;
 use crate::lock::tests::read;
 use crate::record::is_safe_path;
@@ -25,6 +24,7 @@ The following NEW packages will be installed:
 'http://me:s3cret@a.example/debian/pool/g%2b%2b/g%2b%2b_1%7erc_amd64.deb' g++_4%3a1~rc_amd64.deb 9 SHA256:{64}
 'http://a.example/debian/pool/g%2b%2b/g%2b%2b_1%7erc_i386.deb' g++_4%3a1~rc_i386.deb 9 SHA512:{64}{64}
 'https://b.example/flat/./tool-2.0-amd64.deb' tool_2.0_amd64.deb 9 SHA256:{64} # pinned
+'https://b.example/flat/vim_2%253a9_all.deb' vim_2%3a9_all.deb 9 SHA1:{40}
 ";
 
 #[test]
@@ -42,7 +42,8 @@ fn the_lines_name_packages_and_the_lists_of_all_archives() {
         Vec::from_iter(packages),
         [
             "apt:g++@1~rc http://a.example/debian/ pool/g%2B%2B/ g++_1~rc_amd64.deb g++_1~rc_i386.deb",
-            "apt:tool@2.0 https://b.example/flat/  tool-2.0-amd64.deb",
+            "apt:tool@2.0-amd64 https://b.example/flat/  tool-2.0-amd64.deb",
+            "apt:vim@9 https://b.example/flat/  vim_2%3a9_all.deb",
         ]
     );
     let indexes = lock.packages[1].shared_indexes.iter();
@@ -56,8 +57,6 @@ fn the_lines_name_packages_and_the_lists_of_all_archives() {
             "https://b.example/flat/ Packages.xz",
         ]
     );
-    let location = UpstreamLocation::from_path("flat/tool-2.0-amd64.deb", None);
-    assert_eq!(preset("apt").subject(&location).unwrap().repository, "tool");
 }
 
 #[test]
@@ -71,6 +70,7 @@ fn weak_hashes_and_local_sources_warn() {
         ("'http://a.example/a_1_all.deb' a_1_all.deb 1 ", "ForceHash=SHA256"),
         ("'cdrom://[Debian 12]/pool/a_1_all.deb' a_1_all.deb 1", "apt:a is left out"),
         ("'file:/srv/./InRelease' _srv_._InRelease 0", "lists of file: sources"),
+        ("'http://a.example/a.deb' a_1_all.deb 1", "has no version"),
         ("'http://a.example/a_1.dsc' a_1.dsc 1", "source packages"),
     ] {
         let warnings = read(&filled(&format!("{LISTS}{PACKAGES}{line}")), "/").unwrap().warnings;

@@ -1,3 +1,4 @@
+//! Tests of the rules for apt.
 mod indexes;
 mod lock;
 mod preset;
