@@ -66,7 +66,7 @@ pub use preset::{
     AddRows, ArtifactName, Client, DocumentNeed, Family, FetchPlan, FetchStep, FurtherDocument,
     IndexInputs, OpenStored, Origin, PackageKind, PathRole, PlainFiles, PlannedFile, Preset,
     PresetInfo, ReadDocuments, ReadSeek, ReleaseRules, SelectError, SelectedFile, Selection,
-    SharedIndex, UpstreamLocation, UpstreamService, WantedVersion, WrittenDocument,
+    SharedIndex, SigningKey, UpstreamLocation, UpstreamService, WantedVersion, WrittenDocument,
     WrittenDocuments, WrittenIndex,
 };
 pub use read_only::ReadOnlyPost;

@@ -17,7 +17,7 @@ pub use self::locks::package::SharedIndex;
 pub use self::name::ArtifactName;
 pub use self::plain::{
     AddRows, FetchPlan, FetchStep, IndexInputs, OpenStored, PlainFiles, PlannedFile, ReadDocuments,
-    ReadSeek, WrittenDocument, WrittenDocuments, WrittenIndex,
+    ReadSeek, SigningKey, WrittenDocument, WrittenDocuments, WrittenIndex,
 };
 pub use self::release_rules::{PathRole, ReleaseRules};
 pub use self::selection::{

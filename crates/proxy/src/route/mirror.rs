@@ -179,6 +179,7 @@ impl RouteSettings {
             has_default_origin,
             xet_from: None,
             fetch_ahead: preset.family().installs().is_some(),
+            signing_key: None,
             rules: None,
         });
         route.policy.default_lifetime = Some(DEFAULT_TTL);

@@ -47,7 +47,7 @@ use data_encoding::HEXLOWER;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use straightway_mirrors::Sha256;
+use straightway_mirrors::{Sha256, SigningKey};
 use thiserror::Error;
 
 use crate::signing::AccessKeyCache;
@@ -327,6 +327,11 @@ impl Route {
     /// Returns the route's numeric ID. A route with the same name has the same ID after a configuration reload.
     pub fn id(&self) -> RouteId {
         self.id
+    }
+
+    /// The key with which a mirror signs the indexes that it writes.
+    pub(crate) fn signing_key(&self) -> Option<&SigningKey> {
+        self.settings.mirror.as_ref()?.signing_key.as_ref()
     }
 
     /// The route's display name. A mirror at its default location uses the service name, such as `pypi`. Other routes use their host and

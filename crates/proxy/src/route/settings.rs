@@ -8,7 +8,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ipnet::IpNet;
 use straightway_caching::Policy;
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Preset, SigningKey};
 
 use super::hosts::{AllowedHost, HostPattern};
 use super::name_rules::NameRules;
@@ -188,6 +188,8 @@ pub struct MirrorSettings {
     pub xet_from: Option<u64>,
     /// Whether the mirror fetches what an installing client is about to ask for. Only those of npm and Python do.
     pub fetch_ahead: bool,
+    /// The key that signs the indexes which an offline node writes. Only a mirror of apt has one.
+    pub signing_key: Option<SigningKey>,
     /// The `allow` and `deny` rules for repository names. With `None`, the mirror serves every repository, and forwards requests for any
     /// other path to the origin.
     pub rules: Option<NameRules>,

@@ -11,7 +11,7 @@ use super::{encoding, token_file};
 /// The configuration keys, top-level or inside a table, whose value is the path of a token file.
 const TOKEN_KEYS: [&str; 4] = ["token_file", "read_token_file", "cluster_secret_file", "file"];
 /// The configuration keys whose value is the path of a certificate, a private key, a file with origin credentials or a list of denied names.
-const OTHER_FILE_KEYS: [&str; 8] = [
+const OTHER_FILE_KEYS: [&str; 9] = [
     "credentials_file",
     "deny_file",
     "tls_cert",
@@ -20,6 +20,7 @@ const OTHER_FILE_KEYS: [&str; 8] = [
     "ca_file",
     "client_cert",
     "client_key",
+    "signing_key_file",
 ];
 
 /// A token, key or certificate file that a setting refers to.

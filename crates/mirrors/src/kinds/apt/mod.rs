@@ -1,6 +1,7 @@
 //! Debian's archives of packages.
 mod file_names;
 mod lock;
+mod openpgp;
 mod paths;
 mod plain;
 pub(crate) mod preset;

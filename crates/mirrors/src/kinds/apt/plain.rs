@@ -1,12 +1,16 @@
 //! How the packages of an archive travel: the rows that a keep takes, and the indexes that an offline node writes.
 use std::collections::BTreeSet;
 
+use super::openpgp::{armored_keyring, keyring};
 use super::paths::{is_list, is_release, list_folder, suite_folder};
 use super::preset::Apt;
 use super::search::Findings;
 use super::write::write;
 use crate::path::{file_name, parent, percent_decode};
-use crate::preset::{AddRows, IndexInputs, OpenStored, PlainFiles, WrittenDocuments, WrittenIndex};
+use crate::preset::{
+    AddRows, IndexInputs, OpenStored, PlainFiles, SigningKey, WrittenDocument, WrittenDocuments,
+    WrittenIndex,
+};
 use crate::record::encoded_path;
 
 impl PlainFiles for Apt {
@@ -38,5 +42,18 @@ impl PlainFiles for Apt {
 
     fn write(&self, index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
         write(&percent_decode(&index.folder), inputs)
+    }
+
+    fn can_sign(&self) -> bool {
+        true
+    }
+
+    fn public_key(&self, path: &str, key: &SigningKey) -> Option<WrittenDocument> {
+        let (content_type, body) = match path {
+            "straightway.gpg" => ("application/octet-stream", keyring(key)),
+            "straightway.asc" => ("application/pgp-keys", armored_keyring(key).into()),
+            _ => return None,
+        };
+        Some(WrittenDocument::Bytes { content_type, body })
     }
 }

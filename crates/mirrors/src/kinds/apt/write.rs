@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use data_encoding::HEXLOWER;
 use jiff::Timestamp;
 
-use super::paths::{LIST, RELEASE, architecture_of, split_at_dists};
+use super::openpgp::clearsign;
+use super::paths::{LIST, RELEASE, SIGNED_RELEASE, architecture_of, split_at_dists};
 use super::release::{ARCHITECTURES, COMPONENTS, DATE, Header, SUITE};
 use super::row::listed_row;
 use crate::path::percent_decode;
@@ -23,7 +24,7 @@ type Lists = BTreeMap<String, String>;
 /// Writes the documents that lie directly in `folder`.
 ///
 /// A mirror from which nothing has travelled knows no suite, but a machine's sources may name it. Each of its lists is empty. It has no
-/// `Release`, because apt would refuse the real `Origin` after an invented one.
+/// `Release` unless it must sign one, because apt asks before it accepts the real `Origin` after a `Release` without that.
 pub(super) fn write(folder: &str, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments> {
     let mut lists = lists_below(folder, inputs.records);
     let mut documents = WrittenDocuments::new();
@@ -40,10 +41,16 @@ pub(super) fn write(folder: &str, inputs: &IndexInputs<'_>) -> Option<WrittenDoc
         }
     } else {
         let header = newest_header(folder, inputs.records);
-        if header.is_some() || !lists.is_empty() {
-            add(RELEASE, release(folder, header.unwrap_or_default(), &lists, inputs.changed_ms));
-        } else if !inputs.records.is_empty() {
+        let is_known = header.is_some() || !lists.is_empty();
+        if !is_known && !inputs.records.is_empty() {
             return None;
+        }
+        let text = release(folder, header.unwrap_or_default(), &lists, inputs.changed_ms);
+        if let Some(key) = inputs.signing_key {
+            add(SIGNED_RELEASE, clearsign(key, &text, inputs.changed_ms));
+        }
+        if is_known {
+            add(RELEASE, text);
         }
     }
     add(LIST, lists.remove(folder).unwrap_or_default());

@@ -8,6 +8,7 @@
 //! The node resolves nothing. It writes an index from all of its records, so deliveries add up, and `rm` unlists.
 mod fetch;
 mod rules;
+mod signing;
 mod written;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use std::io::{self, Read, Seek};
 
 pub use self::fetch::{FetchPlan, FetchStep, PlannedFile, ReadDocuments};
 pub(crate) use self::rules::{PlainRules, folder_of};
+pub use self::signing::SigningKey;
 pub use self::written::{IndexInputs, WrittenDocument, WrittenDocuments, WrittenIndex};
 use super::locks::package::LockedPackage;
 use super::selection::{SelectError, WantedVersion};
@@ -86,6 +88,16 @@ pub trait PlainFiles: Sync {
 
     /// Writes all documents of `index`. Returns `None` if the records know nothing of it. Blocks.
     fn write(&self, index: &WrittenIndex, inputs: &IndexInputs<'_>) -> Option<WrittenDocuments>;
+
+    /// Whether [`Self::write`] uses [`IndexInputs::signing_key`].
+    fn can_sign(&self) -> bool {
+        false
+    }
+
+    /// The public half of `key` in the form that clients take, if `path` is one at which the mirror publishes that.
+    fn public_key(&self, _path: &str, _key: &SigningKey) -> Option<WrittenDocument> {
+        None
+    }
 
     /// Whether an offline node that lacks `path` answers 404, after which clients go on. Otherwise it answers 504.
     fn is_absent_offline(&self, _path: &str) -> bool {

@@ -1,6 +1,7 @@
 //! [`WrittenIndex`]: the documents that a node writes from its records, in place of a service that it cannot ask.
 use std::collections::BTreeMap;
 
+use super::signing::SigningKey;
 use crate::checksum::ChecksumAlgorithm;
 use crate::record::ArtifactRecord;
 
@@ -26,6 +27,8 @@ pub struct IndexInputs<'a> {
     pub default_version: Option<&'a str>,
     /// When a command last changed the records, in Unix milliseconds. It is never ahead of the node's clock.
     pub changed_ms: u64,
+    /// The route's key, for a kind that [can sign](super::PlainFiles::can_sign).
+    pub signing_key: Option<&'a SigningKey>,
 }
 
 /// By their paths, which are not percent-encoded.

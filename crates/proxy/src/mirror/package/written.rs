@@ -100,8 +100,8 @@ impl WrittenIndexes<'_> {
         }
         let source = (request.route.key_path(), &index);
         let make = write(kind, &records, &index, &survey).boxed();
-        let answers =
-            self.caches.indexes.find_or_make(source, (key, &survey.absent_files), make).await?;
+        let version = (key, &survey.absent_files, request.route.signing_key());
+        let answers = self.caches.indexes.find_or_make(source, version, make).await?;
         match (*answers).as_ref()?.get(&*percent_decode_str(path).decode_utf8_lossy()) {
             Some(answer) => self.respond(&records, answer).await,
             None if is_offline && kind.is_absent_offline(path) => {
@@ -241,9 +241,13 @@ async fn write(
         }
         listed.sort_by_key(|(tagged_ms, _)| *tagged_ms);
         let listed: Vec<_> = listed.into_iter().map(|(_, record)| record).collect();
-        let default_version = default_version.as_deref();
-        let documents =
-            kind.write(&index, &IndexInputs { records: &listed, default_version, changed_ms });
+        let inputs = IndexInputs {
+            records: &listed,
+            default_version: default_version.as_deref(),
+            changed_ms,
+            signing_key: route.signing_key(),
+        };
+        let documents = kind.write(&index, &inputs);
         let mut bytes = 0;
         let to_answer = |(path, document): (String, WrittenDocument)| {
             bytes += size_of::<Answer>() + 2 * path.len();

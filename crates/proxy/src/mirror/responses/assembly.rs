@@ -98,7 +98,7 @@ pub(crate) fn as_client<'a>(request: &'a ProxyRequest, node_url: &'a str) -> Cli
 pub(crate) fn local_response(
     request: &ProxyRequest,
     preset: &dyn Preset,
-    generated_response: Response<String>,
+    generated_response: Response<impl Into<Bytes>>,
     reason: Reason,
 ) -> ProxyResponse {
     let (head, body) = generated_response.into_parts();

@@ -1,7 +1,8 @@
 //! The answers that a mirror gives by itself, above all the refusals of its rules.
-use http::Response;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, Response};
 use hyper::ext::ReasonPhrase;
-use straightway_mirrors::Client;
+use straightway_mirrors::{Client, WrittenDocument};
 
 use super::assembly::{as_client, local_response};
 use crate::cache::response::ProxyResponse;
@@ -37,8 +38,26 @@ pub(crate) fn answer_without_origin(
     {
         return Some(local_response(request, preset, response, Reason::OwnAnswer));
     }
+    if let Some(response) = public_key(request, client.path) {
+        return Some(local_response(request, preset, response, Reason::OwnAnswer));
+    }
     let message = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
     refuse(request, &message).ok()
+}
+
+/// Returns the public half of the route's signing key, if that is what the client asks for. A connected node has it too, so that machines
+/// can be set up before it goes offline.
+fn public_key(request: &ProxyRequest, path: &str) -> Option<Response<Vec<u8>>> {
+    let key = request.route.signing_key()?;
+    if !matches!(request.method, Method::GET | Method::HEAD) {
+        return None;
+    }
+    let document = request.preset()?.family().plain_files()?.public_key(path, key)?;
+    let WrittenDocument::Bytes { content_type, body } = document else { return None };
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    forbid_storing(response.headers_mut());
+    Some(response)
 }
 
 /// Returns the answer that the kind of mirror has for `path` while its service cannot be reached.

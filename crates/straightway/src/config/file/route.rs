@@ -152,6 +152,7 @@ const KEYS: &[(&str, ValueParser)] = &[
             }
         }
     }),
+    ("signing_key_file", mirror::read_signing_key),
     ("connect_timeout", |route, value, found| {
         parse_into(&mut route.connect_timeout, value, found, parse_timeout);
     }),

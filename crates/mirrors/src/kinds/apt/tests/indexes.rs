@@ -11,7 +11,7 @@ use crate::kinds::apt::preset::Apt;
 use crate::kinds::apt::row::MAX_ROW_BYTES;
 use crate::path::{file_name, parent};
 use crate::record::{ArtifactRecord, IndexRow, RecordKind, RecordedFile, encoded_path};
-use crate::{Algorithm, Digest, IndexInputs, PlainFiles, Sha256, WrittenDocument};
+use crate::{Algorithm, Digest, IndexInputs, PlainFiles, Sha256, SigningKey, WrittenDocument};
 
 const LIST: &str = "dists/s/main/binary-amd64/Packages";
 const TOOL: &str = "pool/t/tool_1+b1_amd64.deb";
@@ -67,7 +67,16 @@ fn keep(path: &str, stored: &[(&str, &[u8])]) -> (ArtifactRecord, Vec<String>) {
 }
 
 fn written(path: &str, records: &[ArtifactRecord]) -> Option<String> {
-    let inputs = IndexInputs { records, default_version: None, changed_ms: 1_800_000_000_999 };
+    written_with(None, path, records)
+}
+
+fn written_with(
+    signing_key: Option<&SigningKey>,
+    path: &str,
+    records: &[ArtifactRecord],
+) -> Option<String> {
+    let changed_ms = 1_800_000_000_999;
+    let inputs = IndexInputs { records, default_version: None, changed_ms, signing_key };
     match Apt.write(&Apt.written_index(path)?, &inputs)?.remove(path)? {
         WrittenDocument::Bytes { body, .. } => String::from_utf8(body).ok(),
         other => panic!("{other:?}"),
@@ -130,6 +139,28 @@ fn a_mirror_without_records_has_empty_lists_and_no_release() {
     assert_eq!(written(LIST, &[]).as_deref(), Some(""));
     assert_eq!(written("Packages", &[]).as_deref(), Some(""));
     assert_eq!(written("dists/s/Release", &[]), None);
+}
+
+/// gpgv has accepted the texts with these digests. A change of the key's would invalidate the copy that each client has.
+#[test]
+fn a_key_signs_the_release_and_is_published() {
+    let der = format!("302e020100300506032b657004220420{}", "07".repeat(32));
+    let key = SigningKey::from_pkcs8(&HEXLOWER.decode(der.as_bytes()).unwrap()).unwrap();
+    assert!(!format!("{key:?}").contains("0707"));
+    let records = [keep(TOOL, &[("dists/s/Release", HEADER.as_bytes())]).0];
+    let signed = written_with(Some(&key), "dists/s/InRelease", &records).unwrap();
+    let release = written("dists/s/Release", &records).unwrap();
+    assert!(signed.contains(&format!("\n\n{release}-----BEGIN PGP SIGNATURE-----\n")));
+    let Some(WrittenDocument::Bytes { body, .. }) = Apt.public_key("straightway.asc", &key) else {
+        panic!("the key is not published");
+    };
+    assert_eq!(sha256(body), "0fddb605ee80f1d9d45df901f5eafd7bedf4d32738d93eb8e888b30830ea4ec3");
+    assert_eq!(sha256(signed), "3d9620a35bf800820e0169d4669a56a7b341b28848523880312509b6783ab1e5");
+    assert_eq!(Apt.public_key("other.gpg", &key), None);
+
+    assert_eq!(written_with(Some(&key), "dists/t/InRelease", &records), None);
+    let stand_in = written_with(Some(&key), "dists/t/InRelease", &[]).unwrap();
+    assert!(stand_in.contains("\nSuite: t\n") && stand_in.contains("\nArchitectures: all amd64"));
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! Validates the settings of a mirror route.
-use straightway_mirrors::XET_THRESHOLD_BYTES;
+use straightway_mirrors::{PlainFiles, SigningKey, XET_THRESHOLD_BYTES};
 use toml::de::DeTable;
 
+use super::{Value, parse_into};
 use crate::config::file::findings::ConfigFindings;
+use crate::config::pem;
 use crate::config::settings::{HostHeader, RouteSettings};
 use crate::config::units::size;
+use crate::config::values::parse_path;
 
 /// Configuration keys that a mirror route cannot set, because its preset (the built-in rules for a service such as npm) determines that
 /// behaviour.
@@ -64,4 +67,27 @@ pub(super) fn parse_xet_from(text: &str) -> Result<Option<u64>, String> {
             "the hub's client refuses files above {XET_THRESHOLD_BYTES} bytes without Xet; write at most that"
         )),
     }
+}
+
+/// Reads the key that `signing_key_file` names.
+pub(super) fn read_signing_key(
+    route: &mut RouteSettings,
+    value: &Value<'_>,
+    findings: &mut ConfigFindings<'_>,
+) {
+    const ADVICE: &str = "make one with `openssl genpkey -algorithm ed25519 -out FILE`";
+    let mirror = route
+        .mirror
+        .as_mut()
+        .filter(|mirror| mirror.preset.family().plain_files().is_some_and(PlainFiles::can_sign));
+    let Some(mirror) = mirror else {
+        return findings
+            .add_error(&value.span(), "signing_key_file needs mirror = \"apt\"; leave it out");
+    };
+    parse_into(&mut mirror.signing_key, value, findings, |file| {
+        let key = pem::read_private_key(&parse_path(file))
+            .map_err(|error| format!("{file} cannot be used as a key: {error}; {ADVICE}"))?;
+        let key = SigningKey::from_pkcs8(key.secret_der());
+        key.map(Some).ok_or_else(|| format!("{file} holds no Ed25519 key; {ADVICE}"))
+    });
 }

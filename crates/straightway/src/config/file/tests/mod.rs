@@ -85,6 +85,13 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         ("proxy = \"socks5://a\"", "2:9", "http://HOST:PORT"),
         ("no_proxy = \"a, b:80\"", "2:12", "without a port"),
         ("credentials_file = \"missing\"", "2:20", "cannot be read"),
+        ("mirror = \"npm\"\nsigning_key_file = \"key\"", "3:20", "needs mirror = \"apt\""),
+        ("mirror = \"apt\"\nsigning_key_file = \"missing\"", "3:20", "openssl genpkey"),
+        (
+            "mirror = \"apt\"\nsigning_key_file = \"tests/fixtures/tls-key.pem\"",
+            "3:20",
+            "no Ed25519",
+        ),
         ("ca_file = \"missing\"", "2:11", "missing cannot be used"),
         ("tls_name = \"a:443\"", "2:12", "without scheme and port"),
         ("mirror = \"npm\"\nimmutable = true", "3:1", "preset"),
