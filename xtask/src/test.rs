@@ -361,6 +361,7 @@ const FUZZ: &[&str] = &[
     "package",
     "locks",
     "repodata",
+    "debian",
     "s3",
 ];
 const FUZZ_SECONDS: u32 = 4;
