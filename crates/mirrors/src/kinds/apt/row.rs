@@ -43,7 +43,7 @@ pub(super) fn listed_row(
             };
             match is_right {
                 Some(true) if !checked_fields.contains(&field) => {
-                    checked_fields.push(field.clone())
+                    checked_fields.push(field.clone());
                 }
                 Some(_) => return None,
                 None => {}

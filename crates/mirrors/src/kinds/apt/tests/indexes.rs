@@ -50,7 +50,7 @@ fn record_with_row(index: &str, text: &str) -> ArtifactRecord {
 
 /// Returns the record of the package at `path`, and the paths that were opened.
 fn keep(path: &str, stored: &[(&str, &[u8])]) -> (ArtifactRecord, Vec<String>) {
-    let stored = BTreeMap::from_iter(stored.iter().copied());
+    let stored: BTreeMap<_, _> = stored.iter().copied().collect();
     let paths = stored.keys().filter(|path| Apt.is_shared_index(path));
     let mut opened = Vec::new();
     let add_rows = Apt.find_rows(

@@ -34,12 +34,12 @@ fn the_lines_name_packages_and_the_lists_of_all_archives() {
     assert_eq!(read(&format!("\u{feff}{}", text.replace('\n', "\r\n")), "/").as_ref(), Ok(&lock));
     assert!(lock.warnings.is_empty() && !format!("{lock:?}").contains("s3cret"));
     let packages = lock.packages.iter().map(|package| {
-        let files = Vec::from_iter(package.files.keys().map(String::as_str)).join(" ");
+        let files = package.files.keys().map(String::as_str).collect::<Vec<_>>().join(" ");
         assert!(package.has_hashes());
         format!("{} {} {} {files}", package.name, package.indexes[0], package.folder)
     });
     assert_eq!(
-        Vec::from_iter(packages),
+        packages.collect::<Vec<_>>(),
         [
             "apt:g++@1~rc http://a.example/debian/ pool/g%2B%2B/ g++_1~rc_amd64.deb g++_1~rc_i386.deb",
             "apt:tool@2.0-amd64 https://b.example/flat/  tool-2.0-amd64.deb",
@@ -48,7 +48,7 @@ fn the_lines_name_packages_and_the_lists_of_all_archives() {
     );
     let indexes = lock.packages[1].shared_indexes.iter();
     assert_eq!(
-        Vec::from_iter(indexes.map(|index| format!("{} {}", index.url, index.forms[0]))),
+        indexes.map(|index| format!("{} {}", index.url, index.forms[0])).collect::<Vec<_>>(),
         [
             "http://a.example/debian/ dists/stable/InRelease",
             "http://a.example/debian/ dists/stable/main/binary-amd64/Packages.xz",
@@ -113,7 +113,7 @@ fn versions_are_ordered_as_by_dpkg() {
         "1~~ 1~ 1~a 1 1-1~b 1-1 1-1+b1 1-2 1-10 1a 1+a 1.0 1.2 1.10 99999999999999999999 1:0";
     let versions: Vec<_> = ascending.split(' ').rev().collect();
     let order = preset("apt").family().package().unwrap().version_order(&versions);
-    assert_eq!(order, Vec::from_iter((0..versions.len()).rev()));
+    assert_eq!(order, (0..versions.len()).rev().collect::<Vec<_>>());
     assert!(compare("0:1.01-0", "1.1").is_eq());
 }
 
