@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::Preset;
 use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
-use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::record::{ArtifactRecord, RecordKind};
 
 use crate::error::KeepError;
 use crate::stored::{Artifact, ArtifactFile};
@@ -86,11 +86,12 @@ pub(super) fn select<'a>(
     (selected_artifacts.collect(), missing_packages)
 }
 
-/// What a lock's name of a package has in common with that at the mirror, which for plain files may begin with a channel or a folder.
+/// What a lock's name of a package has in common with that at the mirror, which may begin with a channel or a folder.
 fn group_of(kind: &dyn Preset, repository: &str) -> (&'static str, String) {
-    let name = match kind.family().plain_files() {
-        Some(_) => repository.rsplit(['/', ':']).next().unwrap_or_default().to_ascii_lowercase(),
-        None => repository.to_owned(),
+    let name = if kind.record_kind().is_none_or(RecordKind::is_warmed_by_name) {
+        repository.to_owned()
+    } else {
+        repository.rsplit(['/', ':']).next().unwrap_or_default().to_ascii_lowercase()
     };
     (kind.about().name, name)
 }
