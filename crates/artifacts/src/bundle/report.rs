@@ -90,6 +90,8 @@ impl ImportedArtifact {
     /// Summarises an artifact of a bundle. The size counts only the files that the bundle contains.
     pub fn of(artifact: &ArtifactRecord) -> Self {
         let bundled_files = || artifact.files.iter().filter(|file| file.blob.is_some());
+        // The folder of plain files only repeats their name.
+        let has_plain_files = artifact.kind.family().plain_files().is_some();
         Self {
             name: format!("{}:{}", artifact.kind.name(), artifact.repository),
             revision: artifact.version.clone(),
@@ -99,7 +101,7 @@ impl ImportedArtifact {
             attachments: artifact.signatures.len() + artifact.referrers.len(),
             is_own: artifact.is_own,
             is_kept_by_default: false,
-            index: artifact.index.clone(),
+            index: if has_plain_files { None } else { artifact.index.clone() },
             mirror: artifact.mirror.clone(),
             complete: artifact.chosen_files().all(|file| file.blob.is_some()),
         }

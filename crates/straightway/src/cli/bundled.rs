@@ -55,8 +55,7 @@ pub(super) fn format_artifact_line(artifact: &Value) -> String {
     let tags = artifact["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut notes: Vec<_> = tags.map(str::to_owned).collect();
     notes.extend(artifact["mirror"].as_str().map(|path| format!("from {path}")));
-    let index = artifact["index"].as_str().filter(|index| !index.is_empty());
-    notes.extend(index.map(|index| format!("in {index}")));
+    notes.extend(artifact["index"].as_str().map(|index| format!("in {index}")));
     notes.push(human_bytes(artifact["bytes"].as_u64().unwrap_or_default()));
     for (field, label) in
         [("attachments", "signatures and referrers"), ("omitted_files", "files not chosen")]

@@ -134,7 +134,9 @@ impl PruneArgs {
             PruneReason::UnknownNeeds => {
                 format!("the base of {adapter} is not known; verify or rm that adapter")
             }
-            PruneReason::UnknownHold => "its keep may be that of a lock; rm removes it".to_owned(),
+            PruneReason::UnknownHold => {
+                "a path or perhaps a lock keeps it; rm removes it".to_owned()
+            }
             PruneReason::Command => "another command uses it".to_owned(),
             PruneReason::Newest => format!("among the newest {count}"),
             PruneReason::Highest => "the highest release".to_owned(),
