@@ -14,7 +14,7 @@ const LIST: &str = "dists/s/main/binary-all/Packages";
 fn written(path: &str, record: &ArtifactRecord) -> String {
     let kind = RecordKind::Apt.family().plain_files().unwrap();
     let records = std::slice::from_ref(record);
-    let inputs = IndexInputs { records, default_version: None, changed_ms: 0, signing_key: None };
+    let inputs = IndexInputs { records, changed_ms: 0, signing_key: None };
     let mut documents = kind.write(&kind.written_index(path).unwrap(), &inputs).unwrap_or_default();
     match documents.remove(path) {
         Some(WrittenDocument::Bytes { body, .. }) => String::from_utf8(body).unwrap(),

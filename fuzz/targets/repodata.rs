@@ -24,8 +24,7 @@ fuzz_target!(|data: &[u8]| {
     });
     add_rows(&mut record);
 
-    let inputs =
-        IndexInputs { records: &[record], default_version: None, changed_ms: 0, signing_key: None };
+    let inputs = IndexInputs { records: &[record], changed_ms: 0, signing_key: None };
     let documents = kind.write(&kind.written_index(INDEX).unwrap(), &inputs).unwrap();
     let WrittenDocument::Bytes { body, .. } = &documents[INDEX] else { panic!("no bytes") };
     let index: Members<'_> = serde_json::from_slice(body).unwrap();

@@ -23,8 +23,6 @@ pub struct IndexInputs<'a> {
     /// The records of the package, or of the whole mirror. A file that clients cannot get is left out of its record. A record has
     /// each tag that has ever led to it, and the one that got a tag last is the last.
     pub records: &'a [ArtifactRecord],
-    /// The version that has the kind's [default tag](crate::PackageKind::default_tag).
-    pub default_version: Option<&'a str>,
     /// When a command last changed the records, in Unix milliseconds. It is never ahead of the node's clock.
     pub changed_ms: u64,
     /// The route's key, for a kind that [can sign](super::PlainFiles::can_sign).

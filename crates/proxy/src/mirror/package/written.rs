@@ -214,9 +214,6 @@ async fn write(
     survey: &Survey,
 ) -> Option<(Option<BTreeMap<String, Answer>>, usize)> {
     let route = records.reader.client_request.route.clone();
-    let default_tag = records.name.kind.family().package()?.default_tag();
-    let default_version = default_tag.and_then(|tag| records.last_assigned_version(tag));
-    let default_version = default_version.map(str::to_owned);
     let now_ms = now_ms();
     let changed_ms = records.source.last_change_ms().unwrap_or(now_ms).min(now_ms);
     let all_records = records.shared();
@@ -241,12 +238,7 @@ async fn write(
         }
         listed.sort_by_key(|(tagged_ms, _)| *tagged_ms);
         let listed: Vec<_> = listed.into_iter().map(|(_, record)| record).collect();
-        let inputs = IndexInputs {
-            records: &listed,
-            default_version: default_version.as_deref(),
-            changed_ms,
-            signing_key: route.signing_key(),
-        };
+        let inputs = IndexInputs { records: &listed, changed_ms, signing_key: route.signing_key() };
         let documents = kind.write(&index, &inputs);
         let mut bytes = 0;
         let to_answer = |(path, document): (String, WrittenDocument)| {

@@ -76,7 +76,7 @@ fn written_with(
     records: &[ArtifactRecord],
 ) -> Option<String> {
     let changed_ms = 1_800_000_000_999;
-    let inputs = IndexInputs { records, default_version: None, changed_ms, signing_key };
+    let inputs = IndexInputs { records, changed_ms, signing_key };
     match Apt.write(&Apt.written_index(path)?, &inputs)?.remove(path)? {
         WrittenDocument::Bytes { body, .. } => String::from_utf8(body).ok(),
         other => panic!("{other:?}"),

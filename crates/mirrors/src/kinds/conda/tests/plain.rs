@@ -57,7 +57,7 @@ fn search(stored: &[(&str, Vec<u8>)]) -> (Vec<IndexRow>, Vec<String>) {
 
 /// Returns the text of the index at `path`, after checking its other form.
 fn written(path: &str, records: &[ArtifactRecord]) -> Option<String> {
-    let inputs = IndexInputs { records, default_version: None, changed_ms: 0, signing_key: None };
+    let inputs = IndexInputs { records, changed_ms: 0, signing_key: None };
     let documents = Conda.write(&Conda.written_index(path)?, &inputs)?;
     assert_eq!(documents.len(), 2);
     let body = |path: &str| match documents.get(path)? {

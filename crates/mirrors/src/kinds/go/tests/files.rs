@@ -104,8 +104,7 @@ fn written(versions: &[(&str, &str)]) -> Option<(String, Option<String>)> {
     let records: Vec<_> = records.collect();
     let index = Go.written_index("a/%21b/@v/list").unwrap();
     assert_eq!(Go.written_index("a/!b/@latest").as_ref(), Some(&index));
-    let inputs =
-        IndexInputs { records: &records, default_version: None, changed_ms: 0, signing_key: None };
+    let inputs = IndexInputs { records: &records, changed_ms: 0, signing_key: None };
     let documents = Go.write(&index, &inputs)?;
     let text_of = |document: &WrittenDocument| match document {
         WrittenDocument::Bytes { body, .. } => String::from_utf8(body.clone()).unwrap(),

@@ -39,12 +39,7 @@ fn record(version: &str, pom: &[u8], endings: &[&str]) -> ArtifactRecord {
 }
 
 fn write(path: &str, records: &[ArtifactRecord]) -> Option<WrittenDocuments> {
-    let inputs = IndexInputs {
-        records,
-        default_version: None,
-        changed_ms: 1_700_000_000_000,
-        signing_key: None,
-    };
+    let inputs = IndexInputs { records, changed_ms: 1_700_000_000_000, signing_key: None };
     Maven.write(&Maven.written_index(path)?, &inputs)
 }
 
