@@ -130,11 +130,15 @@ fn pull<'a>(site: &Site, paths: impl IntoIterator<Item = &'a String>) {
     site.timeline.rest();
 }
 
+/// Runs the command that an export advises, for one of its platforms.
 fn warm(site: &Site, platform: &str, time: Option<KeepDuration>) {
+    let warning = export(site, time.is_some()).warnings.remove(0);
+    let command = warning.split('`').nth(1).expect("a command");
+    let name = command.rsplit(' ').next().expect("a name").to_owned();
     let platforms = vec![platform.parse().expect("a platform")];
     let options = WarmOptions { platforms, jobs: 4, ..WarmOptions::default() };
     let warming = site.machines[0].spawn(|node| async move {
-        node.warm_with(vec![WarmTarget::read(NAME, &*node)?], options, time).await
+        node.warm_with(vec![WarmTarget::read(&name, &*node)?], options, time).await
     });
     site.finish(warming).expect("an end").expect("a warmed image");
 }

@@ -149,7 +149,7 @@ impl Run {
                 if lock_up_to(last).all(is_available) {
                     self.warm(
                         pick,
-                        lock_of(&Vec::from_iter(lock_up_to(last))),
+                        lock_of(&lock_up_to(last).collect::<Vec<_>>()),
                         KeepDuration::Forever,
                     )?;
                     self.holds.extend(lock_up_to(last).map(|version| (version, Some(last))));
@@ -203,7 +203,7 @@ impl Run {
     }
 
     fn release(&mut self, pick: Pick, last: Package) -> Result<(), Violation> {
-        let versions = Vec::from_iter(lock_up_to(last));
+        let versions: Vec<_> = lock_up_to(last).collect();
         let is_whole = versions.iter().all(|version| self.holds.contains(&(*version, Some(last))));
         self.holds.retain(|(_, lock)| *lock != Some(last));
         match self.warm(pick, lock_of(&versions), KeepDuration::Release) {
