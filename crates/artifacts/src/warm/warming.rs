@@ -5,7 +5,6 @@ mod indexes;
 mod item;
 mod keeping;
 mod needed;
-mod replace;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
