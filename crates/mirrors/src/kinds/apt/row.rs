@@ -35,7 +35,7 @@ pub(super) fn listed_row(
             }
             field = name.to_ascii_lowercase();
             let is_right = match &*field {
-                "package" => Some(!value.is_empty()),
+                "package" => Some(is_file_of(&file.name, value)),
                 "filename" => Some(resolve(folder, value).any(|resolved| resolved == path)),
                 "size" => Some(value.parse() == Ok(file.size)),
                 "sha256" => Some(value.eq_ignore_ascii_case(&sha256)),
@@ -59,4 +59,14 @@ pub(super) fn listed_row(
         listed.extend(["SHA256: ", &sha256, "\n"]);
     }
     (has_field("package") && has_field("filename")).then(|| listed + "\n")
+}
+
+/// Whether the name of `file` begins with `package` and its version. Commands and rules go by the file, so a row must not offer it as
+/// another package. The version is not compared, because vendors write `current` there.
+fn is_file_of(file: &str, package: &str) -> bool {
+    file.split_at_checked(package.len()).is_some_and(|(name, rest)| {
+        !name.is_empty()
+            && name.eq_ignore_ascii_case(package)
+            && matches!(rest.as_bytes(), [b'_', ..] | [b'-', b'0'..=b'9', ..])
+    })
 }

@@ -166,9 +166,9 @@ fn a_key_signs_the_release_and_is_published() {
 #[test]
 fn a_flat_repository_needs_no_release() {
     for (folder, filename, path) in [
-        ("", "./a_1_all.deb", "a_1_all.deb"),
-        ("r/stable/", "stable/a_1_all.deb", "r/stable/a_1_all.deb"),
-        ("r/apt/stable/", "files/a-1.deb", "r/files/a-1.deb"),
+        ("", "./tool_1_all.deb", "tool_1_all.deb"),
+        ("r/stable/", "stable/tool_1_all.deb", "r/stable/tool_1_all.deb"),
+        ("r/apt/stable/", "files/tool-1.deb", "r/files/tool-1.deb"),
     ] {
         let list = format!("{folder}Packages");
         let records = [keep(path, &[(&list, row(filename).replace('\n', "\r\n").as_bytes())]).0];
@@ -240,6 +240,7 @@ fn a_row_stands_only_for_its_own_file() {
         good.replace(&sha256(file_name(TOOL)), &sha256("other")),
         good.replace("pool/t/", "pool/u/"),
         good.replace("Package: tool\n", ""),
+        good.replace("Package: tool\n", "Package: too\n"),
         good.replace(".deb\n", ".deb\n more\n"),
         format!("{good}FILENAME: pool/other.deb\n"),
         format!("{good}Filename : pool/other.deb\n"),
