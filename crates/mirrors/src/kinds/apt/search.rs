@@ -2,9 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read};
 
-use super::paths::{
-    LIST, LIST_FORMS, RELEASE, architecture_of, list_folder, resolve, roots_of, suite_folder,
-};
+use super::paths::{LIST, LIST_FORMS, RELEASE, list_folder, resolve, roots_of, suite_folder};
 use super::preset::parse_release_line;
 use super::release::Header;
 use super::row::{MAX_ROW_BYTES, listed_row};
@@ -125,7 +123,8 @@ impl Findings {
     }
 }
 
-/// Groups the stored copies of lists by their folder, and leaves out the lists of other archives and architectures.
+/// Groups the stored copies of lists by their folder, and leaves out the lists of other archives. Any architecture may list a package
+/// that is for all of them.
 fn needed_lists<'a>(
     wanted: &BTreeSet<String>,
     stored: &'a BTreeSet<String>,
@@ -136,27 +135,11 @@ fn needed_lists<'a>(
             lists.entry(percent_decode(folder).into_owned()).or_default().push(path.as_str());
         }
     }
-    let known: BTreeSet<_> =
-        lists.keys().filter_map(|folder| architecture_of(folder)).map(str::to_owned).collect();
     lists.retain(|folder, _| {
-        let Some(architecture) = architecture_of(folder) else {
-            return !wanted.is_empty();
-        };
         let roots = roots_of(folder);
-        let files = wanted.iter().filter(|path| roots.iter().any(|root| path.starts_with(root)));
-        let mut needed: BTreeSet<_> = files.map(|path| architecture_in_name(path)).collect();
-        let has_all = needed.remove("all");
-        // Any list may have a package for all architectures, or one whose name does not tell.
-        has_all && (needed.is_empty() || architecture == "all")
-            || needed.iter().any(|name| *name == architecture || !known.contains(*name))
+        wanted.iter().any(|path| roots.iter().any(|root| path.starts_with(root)))
     });
     lists
-}
-
-/// The third part of `NAME_VERSION_ARCHITECTURE.deb`, or an empty text.
-fn architecture_in_name(path: &str) -> &str {
-    let part = file_name(path).split('_').nth(2);
-    part.and_then(|part| part.split('.').next()).unwrap_or_default()
 }
 
 /// Tells the compression by the first bytes, because a path below `by-hash` has no ending.

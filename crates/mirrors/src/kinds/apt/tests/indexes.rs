@@ -212,7 +212,6 @@ fn the_current_list_comes_first_and_an_earlier_one_has_replaced_packages() {
         (&current_path, &current),
         (&earlier_path, &earlier),
         (LIST, b""),
-        ("dists/s/main/binary-arm64/Packages", b""),
         ("dists/s/main/i18n/by-hash/SHA256/0", b""),
         ("other/dists/s/main/binary-amd64/Packages", b""),
     ];
@@ -220,8 +219,8 @@ fn the_current_list_comes_first_and_an_earlier_one_has_replaced_packages() {
     assert_eq!(record.files[0].rows[0].text, row(TOOL));
     assert_eq!(opened, ["dists/s/Release", &current_path]);
     assert_eq!(keep(old, &stored).0.files[0].rows[0].text, row(old));
-    let (_, opened) = keep("pool/a_1_all.deb", &stored);
-    assert!(opened.iter().any(|path| path.contains("arm64")));
+    let (_, opened) = keep(TOOL, &[("dists/s/main/binary-arm64/Packages", b"")]);
+    assert_eq!(opened.len(), 1);
 }
 
 #[test]
