@@ -57,7 +57,12 @@ impl Header {
     }
 
     pub(super) fn date(&self) -> Option<Timestamp> {
-        DateTimeParser::new().relaxed_weekday(true).parse_timestamp(self.get(DATE)?).ok()
+        // Ubuntu pads an hour with a space.
+        let padded = |word: &str| {
+            if word.find(':') == Some(1) { format!("0{word}") } else { word.to_owned() }
+        };
+        let words: Vec<_> = self.get(DATE)?.split_whitespace().map(padded).collect();
+        DateTimeParser::new().relaxed_weekday(true).parse_timestamp(words.join(" ")).ok()
     }
 }
 

@@ -13,6 +13,8 @@ use crate::preset::{IndexInputs, PLAIN_TEXT, WrittenDocument, WrittenDocuments};
 use crate::record::{ArtifactRecord, is_safe_path};
 use crate::sha256::Sha256;
 
+/// How far the clock of an archive may be ahead of the node's.
+const MAX_CLOCK_ERROR_MS: i128 = 24 * 3_600_000;
 /// Maximum number of empty lists that a header's components and architectures add to a `Release`.
 const MAX_EMPTY_LISTS: usize = 1024;
 /// For a header without any. apt accepts that a list is absent only if the header names architectures.
@@ -40,7 +42,7 @@ pub(super) fn write(folder: &str, inputs: &IndexInputs<'_>) -> Option<WrittenDoc
             return None;
         }
     } else {
-        let header = newest_header(folder, inputs.records);
+        let header = newest_header(folder, inputs);
         let is_known = header.is_some() || !lists.is_empty();
         if !is_known && !inputs.records.is_empty() {
             return None;
@@ -101,10 +103,14 @@ fn headers(records: &[ArtifactRecord]) -> impl Iterator<Item = (String, &str)> {
     })
 }
 
-fn newest_header(folder: &str, records: &[ArtifactRecord]) -> Option<Header> {
-    let texts: BTreeSet<_> =
-        headers(records).filter(|(suite, _)| suite == folder).map(|(_, text)| text).collect();
-    texts.into_iter().filter_map(Header::parse).max_by_key(Header::date)
+fn newest_header(folder: &str, inputs: &IndexInputs<'_>) -> Option<Header> {
+    let suite_headers = headers(inputs.records).filter(|(suite, _)| suite == folder);
+    let texts: BTreeSet<_> = suite_headers.map(|(_, text)| text).collect();
+    // A date in the future must not outlast all later deliveries.
+    let latest_ms = i128::from(inputs.changed_ms) + MAX_CLOCK_ERROR_MS;
+    let is_past = |date: Timestamp| i128::from(date.as_millisecond()) <= latest_ms;
+    let headers = texts.into_iter().filter_map(Header::parse);
+    headers.max_by_key(|header| (header.date().is_some_and(is_past), header.date()))
 }
 
 fn release(folder: &str, mut header: Header, lists: &Lists, changed_ms: u64) -> String {

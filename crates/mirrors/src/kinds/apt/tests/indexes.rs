@@ -125,9 +125,11 @@ fn a_suite_keeps_its_identity_and_lists_only_what_has_travelled() {
 
 #[test]
 fn the_newest_header_wins_in_any_order() {
-    let newer = HEADER.replace("Sat, 02 Jan", "Mon, 01 Feb").replace("Team", "Crew");
-    let mut records =
-        [HEADER, &newer].map(|header| keep(TOOL, &[("dists/s/Release", header.as_bytes())]).0);
+    let newer =
+        HEADER.replace("Sat, 02 Jan 2021 22", "Mon, 01 Feb 2021  9").replace("Team", "Crew");
+    let future = HEADER.replace("2021", "2999");
+    let mut records = [HEADER, &newer, &future]
+        .map(|header| keep(TOOL, &[("dists/s/Release", header.as_bytes())]).0);
     for _ in 0..2 {
         assert!(written("dists/s/Release", &records).unwrap().starts_with("Origin: Crew\n"));
         records.reverse();
