@@ -141,9 +141,13 @@ impl Parser {
 /// `../33.0-jre/guava-33.0-jre.jar`.
 fn other_flavour(component: &Coordinates, name: &str) -> Option<String> {
     let (number, flavour) = component.version.rsplit_once('-')?;
-    let rest = name.strip_prefix(&format!("{}-{number}-", component.artifact))?;
-    let other = rest.split(['-', '.']).next()?;
-    (!rest.starts_with(flavour)).then(|| format!("{number}-{other}"))
+    let other = match flavour {
+        "android" => "jre",
+        "jre" => "android",
+        _ => return None,
+    };
+    let version = format!("{number}-{other}");
+    name.starts_with(&format!("{}-{version}", component.artifact)).then_some(version)
 }
 
 fn attribute(element: &BytesStart<'_>, name: &str) -> Result<String, String> {

@@ -189,6 +189,12 @@ fn a_file_of_another_flavour_belongs_to_that_version() {
     assert_eq!(lock.packages[0].files.len(), 2);
     assert_eq!(lock.packages[1].name.to_string(), "maven:g:lib@1-jre");
     assert_eq!(files(&lock)[2], "g/lib/1-jre/lib-1-jre.jar ");
+    let renamed = parse(
+        "<verification-metadata><component group='g' name='lib' version='2-RC1'>
+           <artifact name='lib-2-RC1.module'/><artifact name='lib-2-SNAPSHOT.jar'/>
+         </component></verification-metadata>",
+    );
+    assert_eq!(renamed.packages[0].files.len(), 2);
 }
 
 #[test]
