@@ -10,6 +10,7 @@ use super::paths::{
 use crate::digest::is_hex;
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::SharedIndex;
+use crate::preset::locks::hash::add_hash;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, check_count, strip_url_secrets,
@@ -157,18 +158,11 @@ impl Downloads {
                 entry.insert(package)
             }
         };
-        // A file may have any of its hashes, so the lines of several runs must not add up.
         let hashes = package.files.entry(file).or_default();
-        match (hashes.first(), hash) {
-            (Some(earlier), Some(hash)) if earlier.len() == hash.len() && *earlier != hash => {
-                return Err(
-                    "an earlier line has another hash for this file; make the file again".into()
-                );
-            }
-            (earlier, Some(hash)) if earlier.is_none_or(|earlier| earlier.len() < hash.len()) => {
-                *hashes = vec![hash];
-            }
-            _ => {}
+        if hash.is_some_and(|hash| !add_hash(hashes, hash)) {
+            return Err(
+                "an earlier line has another hash for this file; make the file again".into()
+            );
         }
         Ok(())
     }

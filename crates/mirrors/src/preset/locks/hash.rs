@@ -35,3 +35,16 @@ impl fmt::Display for LockHash {
         }
     }
 }
+
+/// Adds `hash` for a file, unless `hashes` has a longer and so stronger one. A file may have any of its hashes, so those of several lines
+/// must not add up. Returns `false` if `hash` contradicts the known one.
+#[must_use]
+pub(crate) fn add_hash(hashes: &mut Vec<String>, hash: String) -> bool {
+    match hashes.first() {
+        Some(known) if known.len() >= hash.len() => known.len() > hash.len() || *known == hash,
+        _ => {
+            *hashes = vec![hash];
+            true
+        }
+    }
+}

@@ -6,6 +6,7 @@ use crate::digest::is_hex;
 use crate::kinds::conda::paths::{INDEX_FORMS, PackageFileName};
 use crate::kinds::pypi::lock::{index_of_file, version_of};
 use crate::preset::SharedIndex;
+use crate::preset::locks::hash::add_hash;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{
     LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets,
@@ -181,19 +182,11 @@ impl LockBuilder {
         let key = (package.name.to_string(), package.indexes.clone());
         let package = self.packages.entry(key).or_insert(package);
         let known_hashes = package.files.entry(name).or_default();
-        let hashes = entry.hashes()?;
-        // A longer hash is a stronger one.
-        match (known_hashes.first(), hashes.first()) {
-            (Some(known), Some(hash)) if known.len() == hash.len() && known != hash => {
-                return Err(format!(
-                    "{} has two hashes for one file; make the lock again",
-                    package.name
-                ));
-            }
-            (known, hash) if known.map(String::len) < hash.map(String::len) => {
-                *known_hashes = hashes;
-            }
-            _ => {}
+        if !entry.hashes()?.into_iter().all(|hash| add_hash(known_hashes, hash)) {
+            return Err(format!(
+                "{} has two hashes for one file; make the lock again",
+                package.name
+            ));
         }
         Ok(package)
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Coordinates, FileHashes, hash_from_hex};
 use crate::kinds::maven::paths::split_checksum;
 use crate::path::parent;
+use crate::preset::locks::hash::add_hash;
 use crate::preset::locks::machine::TargetMachine;
 use crate::preset::locks::package::{ParsedLockFile, check_count};
 use crate::preset::locks::reader::LockReader;
@@ -61,7 +62,11 @@ fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String
             let hash = hash_from_hex(hex).ok_or_else(|| {
                 format!("line {line_number}: the hash is malformed; make the list again")
             })?;
-            version.files.entry(name.to_owned()).or_default().push(hash);
+            if !add_hash(version.files.entry(name.to_owned()).or_default(), hash) {
+                return Err(format!(
+                    "line {line_number}: an earlier line has another hash for this file; make the list again"
+                ));
+            }
         }
         check_count(versions.len())?;
     }

@@ -119,6 +119,7 @@ fn a_damaged_entry_is_refused() {
     let list = with_hashes(LOCAL_REPOSITORY);
     assert_refused(&list.replacen("aa", "a", 1), "line 3: the hash is malformed");
     assert_refused(&list.replacen("aa", "ag", 1), "line 3: the hash is malformed");
+    assert_refused(&with_hashes("{a}  g/a/1/a-1.jar\n{b}  g/a/1/a-1.jar"), "has another hash");
     for (old, new, expected) in [
         ("{a}", "12", "line 9: the hash is malformed"),
         ("</verification-metadata>", "", "cut off"),
