@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Coordinates, FileHashes, hash_from_hex};
-use crate::kinds::maven::paths::split_checksum;
+use crate::kinds::maven::paths::{is_snapshot, split_checksum};
 use crate::path::parent;
 use crate::preset::locks::hash::add_hash;
 use crate::preset::locks::machine::TargetMachine;
@@ -15,6 +15,8 @@ const ADVICE: &str = "build with an empty local repository, and run `find . -typ
 const WORK_FILE_ENDINGS: [&str; 5] = [".lastUpdated", ".part", ".lock", ".tmp", "-in-progress"];
 /// Marks the folder of an artifact of which `mvn install` has added a version.
 const INSTALL_MARK: &str = "/maven-metadata-local.xml";
+/// Maven writes this file into the folder of each version that it downloads.
+const DOWNLOAD_MARK: &str = "/_remote.repositories";
 /// A shorter word before a path is no hash, not even a damaged one.
 const MIN_HASH_CHARS: usize = 24;
 
@@ -40,6 +42,7 @@ fn has_sums(text: &str) -> bool {
 fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut versions = BTreeMap::<_, ListedVersion>::new();
     let mut installed_names = BTreeSet::new();
+    let mut marked_folders = BTreeSet::new();
     for (line_number, line) in (1_usize..).zip(text.lines()) {
         let Some((hex, path)) = split_line(line.trim()) else { continue };
         // On Windows, `sha256sum` doubles the backslashes of a path.
@@ -48,6 +51,7 @@ fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String
         if let Some(folder) = path.strip_suffix(INSTALL_MARK) {
             installed_names.insert(folder.replace('/', "."));
         }
+        marked_folders.extend(path.strip_suffix(DOWNLOAD_MARK).map(|it| it.replace('/', ".")));
         let Some((coordinates, name)) = split_path(path) else { continue };
         if !is_from_root(path) {
             let folder = parent(path).escape_debug().to_string();
@@ -77,8 +81,13 @@ fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String
     let mut lock = ParsedLockFile::default();
     for (coordinates, version) in versions {
         let name = format!("{}.{}", coordinates.group, coordinates.artifact);
+        let is_unmarked = !marked_folders.is_empty()
+            && !marked_folders.contains(&format!("{name}.{}", coordinates.version))
+            && !is_snapshot(&coordinates.version);
         if installed_names.contains(&name) && !version.has_checksum_file {
             lock.warn_skipped(&coordinates.label(), "`mvn install`")?;
+        } else if is_unmarked && !version.has_checksum_file {
+            lock.warn_skipped(&coordinates.label(), "a plugin, and not from a repository")?;
         } else {
             coordinates.add_to(&mut lock, version.files, machines, false)?;
         }

@@ -103,6 +103,17 @@ fn a_local_repository_yields_only_its_downloads() {
 }
 
 #[test]
+fn a_file_that_a_plugin_has_put_there_is_left_out() {
+    let lock = parse(&format!("{LOCAL_REPOSITORY}{{a}}  ./org/tools/node/22/node-22-linux.tar.gz"));
+    assert_eq!(lock.packages.len(), 1);
+    assert!(
+        lock.warnings.iter().any(|it| it.contains("node@22 is left out")),
+        "{:?}",
+        lock.warnings
+    );
+}
+
+#[test]
 fn a_list_from_another_folder_is_refused() {
     for root in
         ["/home/me/repo/g/", "./.m2/repository/g/", "repository/g/", r"C:\repo\g\", "../g/", "./"]
