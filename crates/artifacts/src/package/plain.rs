@@ -1,6 +1,7 @@
 //! Lists the responses that `warm` stores for a version of [plain files](PlainFiles).
 use http::Method;
 use http::header::CONTENT_LOCATION;
+use straightway_mirrors::lock::describe_index;
 use straightway_mirrors::{
     ArtifactName, FetchPlan, FetchStep, FreshnessClass, Origin, PlainFiles, ReadDocuments,
     SharedIndex, WantedVersion,
@@ -79,6 +80,12 @@ pub(super) async fn list(
         let is_own_index = package.indexes.first() == Some(url);
         let folder =
             if is_own_index { Some(wanted.index) } else { plan.known_path(package.name.kind, url) };
+        if folder.is_none() && plan.claim(url.clone()) {
+            let url = describe_index(url);
+            lister.warnings.push(format!(
+                "is in a lock that also names {url}, for which the node has no mirror, so that index does not travel; add a route with that origin"
+            ));
+        }
         if let Some((folder, first_form)) = folder.zip(forms.first())
             && plan.claim(format!("{folder}{first_form}"))
         {
