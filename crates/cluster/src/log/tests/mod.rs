@@ -83,6 +83,8 @@ fn recycled() -> (SimulatedDisk, SegmentLog) {
     let (mut log, _) = open(&disk).unwrap();
     for index in (1..=160).step_by(4) {
         append(&mut log, of(&entries(index..index + 4, 1, 100)));
+        // The next segment is made before an old one is retired, so from then on a spare is always waiting.
+        log.settle();
         log.compact(&mark(index + 3, 1)).unwrap();
         log.settle();
     }
