@@ -1,6 +1,6 @@
 //! [`ServiceCall`]: fetches one response from a mirror's service, handling logins, redirects and servers that reject `HEAD`.
 use http::header::{CONTENT_LENGTH, HOST, RANGE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use straightway_mirrors::Family;
 
 use super::client::ServiceClient;
@@ -11,7 +11,7 @@ use crate::logged::LoggedResult as _;
 use crate::mirror::entries::fields::has_passed_node;
 use crate::mirror::entries::{MirrorReader, previous_version};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId, parse_header};
 use crate::route::{LocatedResource, Target};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::refusal::refusal_in;
@@ -328,7 +328,10 @@ impl<'a> ServiceCall<'a> {
             .await;
         }
 
-        let opens_link = self.opens_link && is_name && self.leads_to_missing_file(&response);
+        let opens_link = self.opens_link
+            && is_name
+            && self.leads_to_missing_file(&response)
+            && !self.is_offered_by_xet(response.headers());
         let method = if opens_link { &Method::GET } else { method };
         let login = RedirectCredentials::Login(&self.login);
         let mut followed =
@@ -351,6 +354,12 @@ impl<'a> ServiceCall<'a> {
             && blob_key.is_none_or(|key| {
                 !entries.store.may_contain(&key) && !entries.in_flight.contains(&key)
             })
+    }
+
+    /// Whether the file of a hub's redirect is so large that the client will ask for it through Xet, and send no `GET` of its URL.
+    fn is_offered_by_xet(&self, redirect: &HeaderMap) -> bool {
+        let len: Option<u64> = parse_header(redirect, &HeaderName::from_static("x-linked-size"));
+        len.zip(self.request.route.xet_threshold()).is_some_and(|(len, threshold)| len > threshold)
     }
 
     /// Rewrites a destination that is an absolute URL, so that the request goes to the route's origin. If the URL already belongs to the

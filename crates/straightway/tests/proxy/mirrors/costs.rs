@@ -162,6 +162,18 @@ fn a_cold_file_takes_the_two_round_trips_that_hf_would_take() {
 }
 
 #[test]
+fn the_head_of_a_file_that_hf_takes_through_xet_begins_no_download() {
+    let hub = PublicHub::start();
+    let mirror =
+        Mirror::start(&(hub.route("huggingface") + "xet_from = '1KiB'\n"), &["--size", "64MiB"]);
+    let commit = hub.push("m", vec![("large.bin".to_owned(), Bytes::from(vec![1; 1025]))]);
+    let path = format!("/huggingface/org/m/resolve/{commit}/large.bin");
+    assert!(mirror.request("HEAD", &path, &[HF]).header("x-xet-hash").is_some());
+    let is_download = |asked: &Asked| asked.method == "GET" && asked.field("range").is_none();
+    assert_eq!(hub.storage.count(is_download), 0);
+}
+
+#[test]
 fn a_cold_layer_takes_two_round_trips() {
     let hub = PublicHub::start();
     let mirror = mirror_of(&hub, "docker");
