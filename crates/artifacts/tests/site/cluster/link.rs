@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use super::breakpoint::Breakpoint;
 use super::log::{Event, Log, LogState};
-use crate::world::time::delay;
+use crate::world::time::{delay, expect_cache_work};
 
 /// The default of `--copies`.
 pub(crate) const COPIES: usize = 3;
@@ -157,6 +157,7 @@ impl SimulatedLink {
                 last
             } else if applied < last {
                 let index = applied + 1;
+                let _cache_work = expect_cache_work();
                 match self.read(|state| state.entries[index].event.clone()) {
                     Some(Event::SoftPurge(what)) => member.purge_softly(index as u64, &what).await,
                     Some(Event::Purge(what)) => member.purge(index as u64, &what).await,

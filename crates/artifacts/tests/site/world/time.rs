@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak, mpsc};
+use std::sync::{Arc, LazyLock, OnceLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,11 @@ const LONGEST_LOOK: Duration = Duration::from_millis(4);
 const FIRST_TICK: Duration = Duration::from_millis(50);
 const TICK_SHARE: u32 = 4;
 const LONGEST_TICK: Duration = Duration::from_secs(20);
+/// Real time for which a cache's eviction may sleep while a writer waits for it.
+const LONGEST_CACHE_PAUSE: Duration = Duration::from_millis(25);
 
+/// Each [`expect_cache_work`] shares this while it lasts.
+static CACHE_WORK: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 /// The simulated time at which the last [`delay`] ends.
 static DELAYED_UNTIL: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
@@ -127,12 +131,17 @@ impl Timeline {
     /// Returns whether `is_done` has come true before all threads came to rest.
     fn work_until(&self, is_done: &mut impl FnMut() -> bool) -> bool {
         let began = Instant::now();
+        let mut last_work = began;
         loop {
             let is_at_rest = self.is_at_rest();
             if is_done() {
                 return true;
             }
-            if is_at_rest {
+            if !is_at_rest {
+                last_work = Instant::now();
+            } else if Arc::strong_count(&CACHE_WORK) == 1
+                || last_work.elapsed() > LONGEST_CACHE_PAUSE
+            {
                 return false;
             }
             assert!(began.elapsed() < PATIENCE, "the threads do not come to rest");
@@ -227,6 +236,12 @@ pub(crate) async fn delay(time: Duration) {
     }
     // Pause: the delay is the fault, and the time is simulated.
     tokio::time::sleep(time).await;
+}
+
+/// Until the result is dropped, a pause of a cache's threads does not pass for rest. Its few milliseconds would be seconds of simulated
+/// time. A task that waits for a timer still lets time pass.
+pub(crate) fn expect_cache_work() -> Arc<()> {
+    CACHE_WORK.clone()
 }
 
 /// The folders in `/proc` of all threads but this one.
