@@ -166,6 +166,14 @@ impl InFlightTable {
         bodies.find(|body| !body.is_purged() && accepts_head(&body.head))
     }
 
+    /// Whether a successful response is being written to the cache under a key that `accepts_key` takes. Walks all fetches.
+    pub(crate) fn has_arriving_success(&self, accepts_key: impl Fn(&str) -> bool) -> bool {
+        let flights = self.flights.lock();
+        let flights = flights.iter().filter(|(key, _)| accepts_key(key)).flat_map(|(_, all)| all);
+        let mut bodies = flights.filter_map(|flight| flight.arriving_body());
+        bodies.any(|body| !body.is_purged() && body.head.status().is_success())
+    }
+
     pub(crate) fn contains(&self, key: &str) -> bool {
         self.flights.lock().contains_key(key)
     }

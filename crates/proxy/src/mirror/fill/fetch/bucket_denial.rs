@@ -88,9 +88,12 @@ impl EntryFetch<'_> {
         records.is_none_or(|records| !records.all().is_empty())
     }
 
-    /// Whether the page is stored in any form and for any login. Also true while the keys cannot be listed, as after a start.
+    /// Whether the page is stored or arriving in any form and for any login. Also true while the keys cannot be listed, as after a start.
     async fn may_have_any_page(&self) -> bool {
         let prefix = format!("{}#", self.mirror_request.key());
+        if self.entries.in_flight.has_arriving_success(|key| key.starts_with(&prefix)) {
+            return true;
+        }
         match self.entries.store.try_sorted_keys(&prefix, MAX_FORMS).await {
             Ok(keys) => keys.len() == MAX_FORMS || self.may_have_page(keys).await,
             Err(_) => true,
@@ -99,6 +102,10 @@ impl EntryFetch<'_> {
 
     /// Whether one of `keys` has a page, or cannot be read.
     async fn may_have_page(&self, keys: Vec<String>) -> bool {
+        // Clients get a page before it is stored. It leaves the fetches only after that, so they are searched first.
+        if self.entries.in_flight.has_arriving_success(|key| keys.iter().any(|own| own == key)) {
+            return true;
+        }
         let store = self.entries.store.uncounted();
         for key in keys {
             match store.reopen(&key).await {
