@@ -4,6 +4,7 @@ use std::time::Duration;
 use straightway_testing::Random;
 
 use crate::history::{Exchange, History};
+use crate::run::Bench;
 use crate::scenario::{
     Caching, Client, Fault, Link, MAX_STEPS, Mix, Ranges, Resource, SLICE_BYTES, Scenario, Scope,
     Step, Store, Then, Validator, Wants, below, sometimes,
@@ -19,6 +20,16 @@ pub(crate) const SITUATIONS: [Situation; 4] = [
     Situation::ThrottledRange,
     Situation::RangeAfterRestart,
 ];
+
+#[test]
+fn a_long_body_gets_further_connections_from_an_origin_that_limits_each() {
+    let resource = Resource { len: 40 * SLICE_BYTES, ..Resource::PLAIN };
+    let steps = vec![(Step::Start(Client::PLAIN), Then::Settle)];
+    let mut scenario = Scenario::new(resource, Store::Sliced, Vec::new(), steps);
+    scenario.link.slice_time = Duration::from_millis(200);
+    let history = Bench::new().run(&scenario);
+    assert!(situations(&history).contains(&Situation::RangesBesideWholeResponse), "{history}");
+}
 
 pub(crate) fn generate(seed: u64) -> Scenario {
     use Validator as V;
