@@ -55,6 +55,7 @@ impl Node {
             status: 0,
             headers: HeaderMap::new(),
             body: Vec::new(),
+            buffer: None,
             served: String::new(),
             reason: None,
             state: State::Running,
@@ -171,6 +172,9 @@ impl Node {
             visit.reason = result.reason;
             visit.served = result.served.name().into();
             visit.answered = self.recorder.now();
+            if let ProxyBody::Bytes(bytes) = &body {
+                visit.buffer = Some(bytes.clone());
+            }
         });
         let delivery = body.into_delivery().filter(|_| client.wants != Wants::Head);
         let Some(delivery) = delivery else { return Ok(State::Complete) };
@@ -252,6 +256,7 @@ fn headers(resource: &Resource, number: usize, client: &Client) -> HeaderMap {
         Some(("accept-language", if client.is_abroad { "fr" } else { "en" }.to_owned())),
         client.user.field().map(|(name, value)| (name, value.to_owned())),
         Some(("accept-encoding", codings.to_owned())),
+        client.accept.map(|form| ("accept", form.to_owned())),
         range(resource, client).map(|range| ("range", range)),
         condition(resource, client),
     ];

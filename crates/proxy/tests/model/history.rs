@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::HeaderMap;
 use parking_lot::Mutex;
 use straightway_proxy::Reason;
@@ -94,6 +95,8 @@ pub(crate) struct Visit {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,
+    /// The body, if the proxy had it in memory. Holding it keeps its address from being used again.
+    pub(crate) buffer: Option<Bytes>,
     /// How the proxy says that it answered. It proves nothing about the content.
     pub(crate) served: String,
     pub(crate) reason: Option<Reason>,

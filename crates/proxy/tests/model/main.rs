@@ -9,6 +9,7 @@
 //! | `MODEL_SHRINK` | 60 | the seconds after which a failing scenario is not made smaller any more |
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
+mod buckets;
 mod clients;
 mod cluster;
 mod content;
@@ -26,6 +27,7 @@ mod partial;
 #[cfg(target_os = "linux")]
 mod ranges;
 mod reasons;
+mod records;
 mod run;
 mod scenario;
 mod shrink;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 use straightway_cache::{IoMode, Object, RawDiskCache};
 use straightway_proxy::route::RouteSettings;
-use straightway_proxy::{OriginClient, Proxy, ResponseStore, Routes, tls_config};
+use straightway_proxy::{OriginClient, Proxy, RecordSource, ResponseStore, Routes, tls_config};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -39,6 +39,8 @@ pub(crate) struct Bench {
     /// The bytes of the bodies that were offered to the roomy cache, and to the small one.
     offered: [u64; 2],
     pins: Vec<Object>,
+    /// The ledger of each proxy.
+    pub(crate) records: Option<Arc<dyn RecordSource>>,
     runtime: Runtime,
     folder: TempDir,
     _alone: MutexGuard<'static, ()>,
@@ -78,6 +80,7 @@ impl Bench {
             runs: 0,
             offered: [0; 2],
             pins: Vec::new(),
+            records: None,
             runtime,
             folder,
             _alone: alone,
@@ -214,6 +217,9 @@ impl Bench {
             let clients = vec![OriginClient::new(self.tls.clone())];
             let membership = log.as_ref().map(|log| log.membership(number));
             let proxy = Arc::new(Proxy::new(routes, store.clone(), clients, membership));
+            if let Some(records) = &self.records {
+                proxy.set_record_source(Arc::downgrade(records));
+            }
             let route =
                 proxy.routes.load().choose(HOST, &path).ok().flatten().expect("a route").clone();
             Arc::new(Node {

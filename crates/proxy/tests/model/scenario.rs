@@ -220,6 +220,8 @@ pub(crate) struct Client {
     pub(crate) member: usize,
     /// The address of the reverse proxy through which it comes.
     pub(crate) public_url: Option<&'static str>,
+    /// Its `Accept`, which chooses the form of a mirror's page.
+    pub(crate) accept: Option<&'static str>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -322,6 +324,7 @@ impl Client {
         pace: Pace::Fast,
         member: 0,
         public_url: None,
+        accept: None,
     };
 
     pub(crate) fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {

@@ -65,6 +65,20 @@ pub(crate) enum Situation {
     MissedPurge,
     /// A client behind a reverse proxy gets a 304.
     ConfirmedPublicCopy,
+    /// Two clients that have waited for one download get the same compressed copy in memory.
+    SharedPublicCopy,
+    /// A page with public links takes so long that it is compressed for its client alone.
+    StreamedPublicCopy,
+    /// A client leaves while it waits for a page with public links, and a later one gets that page.
+    AbandonedPublicCopy,
+    /// The page changes while a client waits for it with public links.
+    OutdatedPublicCopy,
+    /// A bucket's 403 for a project that it has never had becomes a 404.
+    UnknownProject,
+    /// A bucket's 403 for a project that the node knows reaches a client without a login.
+    ClosedProject,
+    /// A bucket's 403 becomes a 404, because the node has forgotten the project.
+    PurgedProject,
 }
 
 /// The counts of one series of runs.

@@ -8,7 +8,7 @@ mod service;
 
 use std::sync::Arc;
 
-use crate::history::History;
+use crate::history::{History, State, Visit};
 use crate::oracle::Violation;
 use crate::run::Bench;
 use crate::scenario::Scenario;
@@ -60,6 +60,16 @@ fn every_client_gets_the_links_of_its_public_address() {
     run_series(generate, SHORT_SERIES).check(&[Situation::ConfirmedPublicCopy]);
 }
 
+#[test]
+fn every_client_of_a_crowd_gets_one_whole_version_of_a_page() {
+    run_series(Mirror::generate_crowds, rounds(SHORT_SERIES, 4 * SHORT_SERIES)).check(&[
+        Situation::SharedPublicCopy,
+        Situation::StreamedPublicCopy,
+        Situation::AbandonedPublicCopy,
+        Situation::OutdatedPublicCopy,
+    ]);
+}
+
 fn run_series(generate: fn(u64) -> (Mirror, Scenario), count: u64) -> Tally {
     let first = variable("MODEL_SEED", 0);
     let count = variable("MODEL_SCENARIOS", count);
@@ -104,9 +114,40 @@ fn run(
     let log = service.log.lock();
     let verdict = oracle::judge(mirror, scenario, &history, &log, tally);
     let renewed = (!log.expired.is_empty()).then_some(Situation::RenewedSignature);
-    let is_confirmed =
-        history.visits.iter().any(|visit| visit.status == 304 && visit.client.public_url.is_some());
-    let confirmed = is_confirmed.then_some(Situation::ConfirmedPublicCopy);
-    tally.end_run(fills::situations(&history).into_iter().chain(renewed).chain(confirmed));
+    let situations = fills::situations(&history).into_iter().chain(renewed);
+    tally.end_run(situations.chain(public_situations(&history)));
     Some((verdict.err()?, history))
+}
+
+/// What has happened to the clients behind a reverse proxy.
+fn public_situations(history: &History) -> impl Iterator<Item = Situation> {
+    let public = || history.visits.iter().filter(|visit| visit.client.public_url.is_some());
+    let waiters = || {
+        public().filter(|visit| {
+            matches!(&*visit.served, "miss" | "joined")
+                && visit.state == State::Complete
+                && visit.field("content-encoding").is_some()
+        })
+    };
+    let address = |visit: &Visit| visit.buffer.as_ref().map(|buffer| buffer.as_ptr());
+    let is_shared = |visit: &Visit| {
+        visit.buffer.is_some()
+            && waiters().any(|other| other.began < visit.began && address(other) == address(visit))
+    };
+    let is_abandoned = |visit: &Visit| {
+        public().any(|other| {
+            other.status == 0 && other.began < visit.began && other.ended < visit.answered
+        })
+    };
+    let is_outdated = |visit: &Visit| {
+        public().any(|other| other.version > visit.version && other.began < visit.answered)
+    };
+    let met = [
+        (Situation::ConfirmedPublicCopy, public().any(|visit| visit.status == 304)),
+        (Situation::SharedPublicCopy, waiters().any(is_shared)),
+        (Situation::StreamedPublicCopy, waiters().any(|visit| visit.buffer.is_none())),
+        (Situation::AbandonedPublicCopy, waiters().any(is_abandoned)),
+        (Situation::OutdatedPublicCopy, waiters().any(is_outdated)),
+    ];
+    met.into_iter().filter_map(|(situation, is_met)| is_met.then_some(situation))
 }

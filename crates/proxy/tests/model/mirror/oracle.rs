@@ -130,7 +130,18 @@ impl Case<'_> {
         } else {
             "a client gets the bytes that it has asked for, with the promised digest"
         };
-        require((first..=last).any(|version| self.is_of(version)), rule)
+        require((first..=last).any(|version| self.is_of(version)), rule)?;
+        require(
+            !self.mirror.has_long_index
+                || (self.oldest_page()..=last).any(|version| self.is_of(version)),
+            "no compressed copy outlasts the purge of its page",
+        )
+    }
+
+    /// The version that the service had at the last purge before this client.
+    fn oldest_page(&self) -> usize {
+        let purges = self.history.purges.iter().filter(|purge| purge.ended < self.visit.began);
+        purges.map(|purge| purge.version).max().unwrap_or(0)
     }
 
     fn judge_coding(&self, number: usize) -> Verdict {
@@ -163,6 +174,10 @@ impl Case<'_> {
     fn may_go_without(&self) -> bool {
         let visit = self.visit;
         let history = self.history;
+        // No client of a crowd may suffer from another one, or from a new version.
+        if self.mirror.has_long_index && !self.has_failures() {
+            return false;
+        }
         let is_throttled = visit.status == 429
             && history.visits.len() > 1
             && history
@@ -246,7 +261,7 @@ impl Case<'_> {
             let public =
                 visit.client.public_url.map(|url| url.parse::<PublicUrl>().expect("an address"));
             let root = format!("{}/pypi/", public.as_ref().map_or("", PublicUrl::prefix));
-            Cow::Owned(index(resource, &root, version).into_bytes())
+            Cow::Owned(index(self.mirror, resource, &root, version).into_bytes())
         } else {
             Cow::Borrowed(bytes(resource, version))
         };

@@ -1,8 +1,11 @@
 //! What a scenario needs beyond a plain one to run behind a mirror.
+use std::time::Duration;
+
 use straightway_testing::Random;
 
 use crate::scenario::{
-    Client, Condition, Pace, Scenario, Step, Store, User, Validator, Vary, Wants, sometimes,
+    Client, Condition, Fault, Pace, Resource, Scenario, Scope, Step, Store, Then, User, Validator,
+    Vary, Wants, below, sometimes,
 };
 
 /// Longest body. Each request for it costs a hash at the service.
@@ -26,6 +29,8 @@ pub(super) struct Mirror {
     pub(super) always_asks: bool,
     /// One bit for each download, in their order: whether it has a wrong byte.
     pub(super) flips: u64,
+    /// Whether the index has the bytes of the resource in a comment, and an `ETag` only if the resource has one.
+    pub(super) has_long_index: bool,
 }
 
 /// A preset for each way to a body.
@@ -68,6 +73,61 @@ impl Mirror {
         (Self { kind: Kind::PyPi, ..mirror }, scenario)
     }
 
+    /// Crowds that wait for a long page, which arrives slowly and changes between them. Some of their clients pause or leave.
+    pub(super) fn generate_crowds(seed: u64) -> (Self, Scenario) {
+        let random = &mut Random::new(seed);
+        let mirror = Self {
+            kind: Kind::PyPi,
+            redirects: false,
+            signature_uses: 1,
+            is_private: false,
+            always_asks: random.one_in(2),
+            flips: 0,
+            has_long_index: true,
+        };
+        let resource = Resource {
+            // Only the longest page leaves the compressor before its end.
+            len: random.one_of(&[3000, 3000, 12_000, 40_000, 200_000]),
+            validator: random.one_of(&[Validator::Strong, Validator::None]),
+            framing: Resource::generate(random).framing,
+            ..Resource::PLAIN
+        };
+        let mut steps = Vec::new();
+        let mut faults = Vec::new();
+        for _ in 0..=below(random, 3) {
+            let at = below(random, 8);
+            faults.push(sometimes(random, 4, &[Fault::None, Fault::HoldHead], Fault::Hold(at)));
+            for _ in 0..2 + below(random, 4) {
+                let offset = below(random, resource.len);
+                let paces = [Pace::PausesAt(0), Pace::PausesAt(offset), Pace::LeavesAt(offset)];
+                let client = Client {
+                    is_abroad: true,
+                    public_url: sometimes(random, 3, &PUBLIC_URLS, PUBLIC_URLS[1]),
+                    pace: sometimes(random, 3, &paces, Pace::Fast),
+                    ..Client::PLAIN
+                };
+                let soon = Then::Turns(random.below(8));
+                steps.push((Step::Start(client), sometimes(random, 3, &[soon], Then::Settle)));
+                if random.one_in(3) {
+                    let events = [Step::Leave, Step::Leave, Step::Resume, Step::Pass(1200)];
+                    steps.push((random.one_of(&events), Then::Settle));
+                }
+            }
+            let purge = Step::Purge(Scope::Prefix);
+            let endings = [Step::Change, purge, Step::Wait, Step::Release];
+            steps.extend(endings.into_iter().filter_map(|step| {
+                let is_taken = random.one_in(if step == Step::Wait { 4 } else { 2 });
+                is_taken.then_some((step, Then::Settle))
+            }));
+        }
+        if random.one_in(20) {
+            faults[0] = Fault::Cut(below(random, 8));
+        }
+        let mut scenario = Scenario::new(resource, Store::Roomy, faults, steps);
+        scenario.link.slice_time = Duration::from_millis(random.one_of(&[0, 0, 200, 400]));
+        (mirror, scenario)
+    }
+
     /// As [`Self::generate`], with signatures that may serve several ranges.
     pub(super) fn generate_fill(scenario: Scenario, seed: u64) -> (Self, Scenario) {
         let random = &mut Random::new(!seed);
@@ -85,6 +145,7 @@ impl Mirror {
             is_private: random.one_in(3),
             always_asks: random.one_in(2),
             flips: if kind != Kind::GitHub && random.one_in(3) { 1 + random.below(7) } else { 0 },
+            has_long_index: false,
         };
         // A file of a registry has the same bytes for all, and its validators do not lie.
         let resource = &mut scenario.resource;

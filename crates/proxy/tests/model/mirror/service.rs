@@ -14,7 +14,7 @@ use super::scenario::{Kind, Mirror};
 use crate::content::Content;
 use crate::origin::{Request, Scripted};
 use crate::run::Stage;
-use crate::scenario::{Client, Resource, User};
+use crate::scenario::{Client, Resource, User, Validator};
 
 /// Begins each signature.
 pub(super) const SIGNED: &str = "signature=";
@@ -93,14 +93,17 @@ impl Service {
         }
         self.log.lock().admitted.push(user);
         if path == INDEX {
-            let fields = format!("content-type: text/html\r\netag: \"index-{newest}\"\r\n");
+            let mut fields = "content-type: text/html\r\n".to_owned();
+            if !self.mirror.has_long_index || self.resource.validator != Validator::None {
+                let _ = write!(fields, "etag: \"index-{newest}\"\r\n");
+            }
             if request.field("if-none-match") == Some(&format!("\"index-{newest}\"")) {
                 return bare(304, fields);
             }
             return Scripted::Other {
                 status: 200,
                 fields,
-                body: index(&self.resource, root, newest),
+                body: index(self.mirror, &self.resource, root, newest),
             };
         }
         let named = (0..=newest).find(|version| path == kind.path(Some(*version)));
@@ -186,9 +189,12 @@ pub(super) fn bytes(resource: &Resource, version: usize) -> &'static [u8] {
 }
 
 /// The page with all versions up to `newest`, whose links begin with `root`.
-pub(super) fn index(resource: &Resource, root: &str, newest: usize) -> String {
+pub(super) fn index(mirror: Mirror, resource: &Resource, root: &str, newest: usize) -> String {
     // Every other version is long enough to be compressed.
     let mut page = " ".repeat(if newest.is_multiple_of(2) { 2000 } else { 0 });
+    if mirror.has_long_index {
+        let _ = writeln!(page, "<!-- {} -->", HEXLOWER.encode(bytes(resource, newest)));
+    }
     for version in 0..=newest {
         let path = Kind::PyPi.path(Some(version));
         let digest = digest(resource, version);
