@@ -97,9 +97,14 @@ fn alternate_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
 mod tests {
     use std::cell::Cell;
 
-    use futures_util::future::join_all;
+    use futures_util::future::{join, join_all};
+    use http::uri::{Authority, Scheme};
+    use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
+    use crate::route::{RouteSettings, ServerTrust};
+    use crate::upstream::connect::ServerAddress;
+    use crate::upstream::tls_config;
 
     fn parse(addresses: &str) -> Vec<SocketAddr> {
         let addresses = addresses.split_whitespace();
@@ -116,6 +121,43 @@ mod tests {
         ] {
             assert_eq!(alternate_families(&parse(sorted)), parse(tried));
         }
+    }
+
+    #[tokio::test]
+    async fn the_other_family_is_tried_before_the_second_address_of_the_first() {
+        let dead = TcpSocket::new_v4().unwrap();
+        dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let second = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let as_ipv6 = |address: io::Result<SocketAddr>| {
+            format!("[::ffff:127.0.0.1]:{}", address.unwrap().port()).parse().unwrap()
+        };
+        let ipv4 = other.local_addr().unwrap();
+        let addresses = [as_ipv6(dead.local_addr()), as_ipv6(second.local_addr()), ipv4];
+        assert_eq!(connect_to_any(&addresses).await.unwrap().peer_addr().unwrap(), ipv4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_waits_for_a_running_lookup_that_repeats_a_lost_query() {
+        // Only the running lookup knows the listener. The port in the name refuses connections.
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let named = TcpSocket::new_v4().unwrap();
+        named.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let port = named.local_addr().unwrap().port();
+        let lookup = LOOKUPS.share(("localhost", port), async {
+            for _ in 0..50 {
+                tokio::time::advance(Duration::from_millis(100)).await;
+            }
+            tokio::time::resume();
+            Ok(vec![listener.local_addr()?])
+        });
+        let authority: Authority = format!("localhost:{port}").parse().unwrap();
+        let tls = tls_config(&[], false).unwrap();
+        let route = RouteSettings::new(vec![format!("http://{authority}").parse().unwrap()]);
+        let server =
+            ServerAddress::new(&Scheme::HTTP, &authority, &route, ServerTrust::Origin, &tls);
+        let (_, connection) = join(lookup, server.open(Duration::from_secs(4))).await;
+        assert_eq!(connection.err().map(|error| error.to_string()), None);
     }
 
     #[tokio::test]
