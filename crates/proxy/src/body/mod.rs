@@ -10,4 +10,6 @@ pub(crate) mod origin_stream;
 pub(crate) mod progress;
 pub(crate) mod service;
 mod straggler;
+#[cfg(test)]
+mod tests;
 pub(crate) mod writer;
