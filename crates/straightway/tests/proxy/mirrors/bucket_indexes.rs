@@ -2,7 +2,7 @@
 use serde_json::json;
 use straightway_testing::wait_until;
 
-use super::keeps::purge;
+use super::keeps::{purge, wanted, warm};
 use super::node::{ALWAYS_ASKS, Mirror, login};
 use crate::origins::service::ANN;
 use crate::origins::{Origin, Reply};
@@ -76,4 +76,21 @@ fn the_denial_of_a_project_that_was_seen_stays_in_each_form_and_after_a_restart(
         purge(&mirror, &json!({ "prefix": format!("{}/simple/demo/", bucket.url()) }));
         wait_until("the keys are listed", || mirror.get("/pypi/simple/demo/", &[]).status == 404);
     }
+}
+
+#[test]
+fn the_denial_of_a_kept_project_stays_after_a_purge_of_its_page() {
+    let bucket = Origin::answering(|_| error("AccessDenied"));
+    let wheel = "/files/demo-1.0-py3-none-any.whl";
+    let page = Reply::ok(format!("<a href='{wheel}'>demo</a>")).with("content-type: text/html");
+    bucket.decides("/simple/demo/", move |_| page.clone());
+    bucket.decides(wheel, |_| Reply::ok("wheel"));
+    let mirror = mirror_of(&bucket.url(), "");
+    mirror.text("/pypi/simple/demo/", &[]);
+    warm(&mirror, &wanted("pypi:demo@1.0", &[format!("/pypi{wheel}")]), &[]);
+    mirror.wait_until_idle();
+    bucket.decides("/simple/demo/", |_| error("AccessDenied"));
+    purge(&mirror, &json!({ "prefix": format!("{}/simple/demo/", bucket.url()) }));
+    wait_until("the keys are listed", || mirror.get("/pypi/simple/absent/", &[]).status == 404);
+    assert_eq!(mirror.get("/pypi/simple/demo/", &[]).status, 403);
 }

@@ -113,18 +113,31 @@ fn a_purge_during_a_fill_costs_no_second_download() {
 
 #[test]
 fn a_first_response_that_ranges_have_overtaken_is_closed() {
+    check_overtaken("huggingface", BRANCH, "/signed/0/0");
+}
+
+#[test]
+fn an_overtaken_response_is_closed_also_for_a_release_without_a_digest() {
+    let path = "/org/demo/1.0/demo-1.0.jar";
+    check_overtaken("maven", &format!("/maven{path}"), path);
+}
+
+/// A mirror of `kind` serves `path` from `target` at its origin.
+fn check_overtaken(kind: &str, path: &str, target: &str) {
     // The rest of the first response must not fit into the sockets.
     let file = Bytes::from(random_bytes(1, 5 * SLICE));
     let (hub, _) = hub(&file);
     let served = file.clone();
     let part = move |range: Option<&str>| {
-        Reply::ranged(range, served.len(), |part| served.slice(part)).with("accept-ranges: bytes")
+        Reply::ranged(range, served.len(), |part| served.slice(part))
+            .with("accept-ranges: bytes")
+            .with("etag: \"1\"")
     };
     let (first, hold) = part(None).held_at(1000);
     let unfinished = Arc::new(parking_lot::Mutex::new(()));
     let guard = unfinished.lock();
     let gate = unfinished.clone();
-    hub.decides("/signed/0/0", move |asked| match (&*asked.method, asked.field("range")) {
+    hub.decides(target, move |asked| match (&*asked.method, asked.field("range")) {
         ("GET", None) => first.clone(),
         (_, Some(range)) if range.ends_with(&(5 * SLICE - 1).to_string()) => {
             let gate = gate.clone();
@@ -132,9 +145,10 @@ fn a_first_response_that_ranges_have_overtaken_is_closed() {
         }
         (_, range) => part(range),
     });
-    let mirror = Mirror::start(&route(&hub), &["--size", "256MiB"]);
-    let whole = mirror.open(BRANCH, &[]);
-    check_slice(&mirror, &file, 1);
+    let mirror = Mirror::start(&route(&hub).replace("huggingface", kind), &["--size", "256MiB"]);
+    let whole = mirror.open(path, &[]);
+    let second = mirror.get(path, &[&format!("range: bytes={SLICE}-{}", 2 * SLICE - 1)]);
+    assert!(second.status == 206 && second.body == file[SLICE..2 * SLICE], "{:?}", second.headers);
     hold.release();
     let is_closed = |asked: &Asked| asked.field("range").is_none() && asked.answered == Some(false);
     wait_until("the first response is closed", || hub.count(is_closed) > 0);

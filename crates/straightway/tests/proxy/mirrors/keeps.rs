@@ -19,14 +19,14 @@ fn api(mirror: &Mirror, method: &str, target: &str, body: &Value) -> Answer {
     client.request(method, target, &[], Some(body.as_bytes())).unwrap()
 }
 
-fn wanted(name: &str, paths: &[String]) -> Value {
+pub(super) fn wanted(name: &str, paths: &[String]) -> Value {
     let files: Vec<_> = paths.iter().map(|path| json!({ "path": path })).collect();
     json!({ "name": name, "forever": true, "files": files })
 }
 
 /// Keeps and fetches some paths, as `warm` does.
 #[track_caller]
-fn warm(mirror: &Mirror, keep: &Value, fields: &[&str]) {
+pub(super) fn warm(mirror: &Mirror, keep: &Value, fields: &[&str]) {
     let request = json!({ "host": "node.example", "keeps": [keep] });
     assert_eq!(api(mirror, "POST", "/api/keeps", &request).status, 200);
     for file in keep["files"].as_array().unwrap() {

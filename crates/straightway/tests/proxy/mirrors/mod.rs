@@ -1,6 +1,7 @@
 //! A node as the mirror of registries and hubs, in front of stand-ins for them.
 mod ahead;
 mod ahead_python;
+mod apt_signatures;
 mod base_urls;
 mod branches;
 mod bucket_indexes;
