@@ -8,9 +8,10 @@ use straightway_artifacts::warm::{KeepDuration, WarmTarget};
 
 use super::{Run, Step, lock_of, prepare_bundles};
 use crate::node::commands::{Bundle, targets_in};
+use crate::node::routes::NAME_LIFETIME;
 use crate::run::AFTERMATH;
 use crate::scenario::{CatchUp, Setup};
-use crate::world::catalog::sha256;
+use crate::world::catalog::{Repository, sha256};
 use crate::world::packages::{LockKind, Package};
 use crate::{ONE_TEST, offline_site};
 
@@ -34,6 +35,33 @@ fn deliveries_add_up_until_rm_unlists_a_version() {
         // The rows travel on from a site that has never seen the service's index.
         deliver(&far, &mut Run::start(kind, offline_site(1)), None);
         far.passes(&[Step::Restart, Step::Flood, Step::Remove(0, new), Step::Remove(0, old)]);
+    });
+}
+
+#[test]
+fn a_written_index_is_made_once_for_each_change() {
+    for_each_kind(|kind, [old, new, _]| {
+        // Cargo's index is a page of its package. The search for conda's base URLs copies the start of an index.
+        if matches!(kind, LockKind::Cargo | LockKind::Conda) {
+            return;
+        }
+        let Some(path) = kind.index_path() else { return };
+        prepare_bundles(kind);
+        let mut run = Run::start(kind, offline_site(1));
+        let index = |run: &Run| {
+            let path = kind.root() + path;
+            let reading = run.spawn(0, |node| async move {
+                Ok(node.pieces(Repository::Image, &path, None).await.expect("an index").remove(0))
+            });
+            run.end(reading).expect("an answer")
+        };
+        run.passes(&[Step::Import(0, old)]);
+        let first = index(&run);
+        run.take(Step::Flood).expect("a flood");
+        // `first` holds its buffer, so a new copy would have another address.
+        assert_eq!(index(&run).as_ptr(), first.as_ptr());
+        run.passes(&[Step::Import(0, new)]);
+        assert_ne!(index(&run), first);
     });
 }
 
@@ -78,6 +106,36 @@ fn a_version_that_has_lost_a_file_is_named_by_health_and_unlisted() {
         run.site.timeline.pass(SCAN_TIME);
         assert_eq!(run.losses(0), [""; 0]);
     });
+}
+
+#[test]
+fn latest_leads_to_the_last_delivered_asset_that_the_node_still_has() {
+    let _alone = ONE_TEST.lock();
+    let kind = LockKind::GitHub;
+    let near = Run::start(kind, connected_site(1));
+    let far = Run::start(kind, offline_site(1));
+    let [old, new] = [0, 1].map(|number| Package(kind, number));
+    let asset = |release: Package| release.files().pop().expect("a file");
+    let latest = kind.root() + "shop/tool/releases/latest/download/tool.bin";
+    for release in [old, new] {
+        let target = kind.root() + &asset(release).0;
+        near.site.service.state().redirects.insert(latest.clone(), target);
+        near.site.timeline.pass(2 * NAME_LIFETIME);
+        near.warm(0, latest.clone(), KeepDuration::Forever).expect("a keep");
+        let exporting = near.spawn(0, |node| async move { node.back_up(BTreeSet::new()).await });
+        let bytes = near.end(exporting).expect("a bundle").bytes;
+        let importing =
+            far.spawn(0, |node| async move { node.import_with_pause(bytes, async {}).await });
+        far.end(importing).expect("an import");
+    }
+    let leads_to = |release| {
+        let path = latest.clone();
+        let download = far.spawn(0, |node| async move { Ok(node.download_at(&path).await) });
+        far.end(download).expect("an answer") == Ok(asset(release).1.to_vec())
+    };
+    assert!(leads_to(new));
+    far.lose_last_file(new);
+    assert!(leads_to(old));
 }
 
 #[test]

@@ -155,6 +155,8 @@ pub(crate) struct ServiceState {
     pub(crate) withdrawn: BTreeSet<Version>,
     /// The documents that a test has published, by their decoded paths.
     pub(crate) documents: BTreeMap<String, Document>,
+    /// The paths that lead to other ones.
+    pub(crate) redirects: BTreeMap<String, String>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
     pub(crate) link_query: &'static str,
     /// Whether the package needs a login.
@@ -228,6 +230,11 @@ impl ServiceState {
         if path.contains(&format!("/{TEAM}")) || matches!(&*asked.method, "PUT" | "POST") {
             self.stranger_requests.push(path.clone());
             return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
+        }
+        if let Some(target) = self.redirects.get(&asked.target)
+            && !self.is_down
+        {
+            return Reply::status(302).with(format!("location: {target}"));
         }
         if let Some(document) =
             self.documents.get(&*percent_decode_str(&asked.target).decode_utf8_lossy())
