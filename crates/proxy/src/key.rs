@@ -15,6 +15,9 @@
 pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
 /// The separator in a content-addressed key, `ROOT#sha256:HEX`.
 pub(crate) const BLOB_SEPARATOR: &str = "#sha256:";
+/// Follows the URL in the key of a body that the service has published in place of a kept one. A keep covers all keys of the form `URL#...`,
+/// and must neither protect this body nor take it for its own.
+pub(crate) const BESIDE_KEPT_MARK: &str = "?straightway-current";
 /// The number of hexadecimal digits in the ID of a variant list or sliced body within a key.
 const NUMBER_DIGITS: usize = 16;
 /// The number of hexadecimal digits of the keyed hash in a cache key such as `URL#name-HASH`.

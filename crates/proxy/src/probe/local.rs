@@ -10,7 +10,7 @@ use super::question::{
     CacheQuery, CacheQueryResponse, InventoryError, Probe, ProbeResult, ProbedHead, RepositoryKeys,
     StoredKey,
 };
-use crate::key::{KeyForm, ResponseKey};
+use crate::key::{BESIDE_KEPT_MARK, KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::coding::{decode_start, is_gzip};
 use crate::mirror::entries::keys::body_key;
@@ -102,6 +102,7 @@ impl LocalCache {
             // Count every key of a package mirror as a per-URL entry, because a package file may be stored without a separate name entry.
             let is_name = form == KeyForm::Name || !name.kind.family().shares_blobs();
             if form == KeyForm::Blob
+                || url.ends_with(BESIDE_KEPT_MARK)
                 || is_for_unkept_names && (!is_name || self.store().is_kept_anywhere(key))
             {
                 return;

@@ -53,6 +53,8 @@ const STEP_HEADER: HeaderName = HeaderName::from_static("straightway-step");
 const VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-version");
 /// Request header that carries [`SharedBodyId::versioned_path`] to another member.
 const VERSIONED_PATH_HEADER: HeaderName = HeaderName::from_static("straightway-versioned-path");
+/// Request header that carries [`SharedBodyId::is_beside_kept`] to another member. Earlier releases ignore it, and do not store the body.
+const BESIDE_KEPT_HEADER: HeaderName = HeaderName::from_static("straightway-beside-kept");
 /// Request header that carries the file's index entry ([`FileListing`](crate::route::FileListing)) to another member.
 const LISTING_HEADER: HeaderName = HeaderName::from_static("straightway-listing");
 
@@ -118,6 +120,8 @@ pub(crate) struct SharedBodyId {
     pub(crate) len: Option<u64>,
     /// A route-relative path that identifies this exact version of the file, and so stays valid when the branch moves to another commit.
     pub(crate) versioned_path: Option<String>,
+    /// Whether other bytes are kept for the URL, so that the key has [`BESIDE_KEPT_MARK`](crate::key::BESIDE_KEPT_MARK).
+    pub(crate) is_beside_kept: bool,
 }
 
 impl SharedBodyId {
@@ -134,7 +138,7 @@ impl SharedBodyId {
         let etag = HeaderValue::from_bytes(etag.as_bytes()).ok()?;
         let digest = parse_header(headers, &DIGEST_HEADER);
         let len = parse_header(headers, &LENGTH_HEADER);
-        Some(Self { etag, digest, len, versioned_path: None })
+        Some(Self { etag, digest, len, versioned_path: None, is_beside_kept: false })
     }
 
     /// Sets the digest and length headers in `headers`, for the values that are known.
@@ -206,6 +210,9 @@ impl MirrorRequest {
                 if let Some(path) = name.versioned_path.clone() {
                     set_header(headers, VERSIONED_PATH_HEADER, path);
                 }
+                if name.is_beside_kept {
+                    headers.insert(BESIDE_KEPT_HEADER, HeaderValue::from_static("1"));
+                }
                 "body"
             }
         };
@@ -250,6 +257,7 @@ impl MirrorStep {
             b"name" => Some(Self::Name),
             b"body" => Some(Self::Body(SharedBodyId {
                 versioned_path: parse_header(headers, &VERSIONED_PATH_HEADER),
+                is_beside_kept: headers.contains_key(BESIDE_KEPT_HEADER),
                 ..SharedBodyId::with_etag(headers.get(VERSION_HEADER)?, headers)?
             })),
             _ => None,

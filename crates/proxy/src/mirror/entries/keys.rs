@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{Resource, Rewrite, Sha256};
 
 use super::cache::MirrorEntries;
+use crate::key::BESIDE_KEPT_MARK;
 use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARM_HEADER};
@@ -111,6 +112,9 @@ fn key_for_url(
     };
     let resource = &mirror_request.located.resource;
     match &mirror_request.step {
+        MirrorStep::Body(name) if name.is_beside_kept => {
+            body_key(entries, &format!("{url}{BESIDE_KEPT_MARK}"), name.etag.as_bytes())
+        }
         MirrorStep::Body(name) => mirror_request
             .blob_key(name.digest.as_ref())
             .unwrap_or_else(|| body_key(entries, url, name.etag.as_bytes())),

@@ -120,8 +120,10 @@ impl<'a> EntryFetch<'a> {
             {
                 return Ok(not_modified(request_etag));
             }
-            if kept.is_kept_and_mutable() {
-                kept.guard_mutable_file(&mut stored_headers).boxed().await;
+            if kept.is_kept_and_mutable()
+                && kept.guard_mutable_file(&mut stored_headers, request_etag.as_ref()).boxed().await
+            {
+                return Ok(not_modified(request_etag));
             }
         }
         kept.refuse_web_page(followed.response.status(), &stored_headers).await?;

@@ -5,7 +5,7 @@
 //! | may read the kept file | the kept file |
 //! | has no proof for it, or the file is lost | the service's bytes, which are not stored if they contradict a record |
 //!
-//! If the service is expected to replace a file, as with the asset of a release, all clients get its bytes, which are not stored.
+//! If the service is expected to replace a file, as with the asset of a release, all clients get its bytes, which are not stored under its URL.
 //!
 //! A commit cannot change, so for all clients a hub that contradicts a kept one has failed. Neither can a path with a digest, so its
 //! name entry goes on leading to the kept blob.
@@ -119,23 +119,36 @@ impl KeptGuard<'_> {
     }
 
     /// Lets the service's response for such a file pass to its client without replacing the recorded bytes. Only a command that keeps the
-    /// file again replaces them, and a repair must bring the same ones.
-    pub(super) async fn guard_mutable_file(&self, headers: &mut HeaderMap) {
+    /// file again replaces them, and a repair must bring the same ones. Returns `true` as [`Self::guard_kept_file`] does.
+    pub(super) async fn guard_mutable_file(
+        &self,
+        headers: &mut HeaderMap,
+        request_etag: Option<&HeaderValue>,
+    ) -> bool {
         let Self { reader, request, mirror_request, .. } = *self;
         let place = &mirror_request.located.place;
         let Some(records) = RecordReader::load(*reader, place).await else {
-            return forbid_storing(headers);
+            forbid_storing(headers);
+            return false;
         };
-        let Some((_, file)) = records.kept_file(place) else { return };
+        let Some((_, file)) = records.kept_file(place) else { return false };
+        // A service that ignores the condition would send the kept bytes to each client again.
+        if request_etag.is_some()
+            && headers.get(ETAG) == request_etag
+            && !is_other_file(headers, file)
+        {
+            return true;
+        }
         let replaces = request.headers.get(WARM_HEADER).is_some_and(|it| it == WARM_TO_REPLACE);
         if replaces && records.source.is_leased_through(request.key(), &request.route) {
-            return;
+            return false;
         }
         if request.is_warming() && !is_other_file(headers, file) && !self.is_stored_whole().await {
             set_header(headers, DIGEST_HEADER, file.digest.to_string());
         } else {
             forbid_storing(headers);
         }
+        false
     }
 
     /// As [`Self::guard_kept_file`], for the name entry of a blob. With another `ETag` of the service, a new entry would not open the blob.

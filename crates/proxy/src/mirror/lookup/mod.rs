@@ -1,5 +1,6 @@
 //! One client's lookup of one resource in the cache, in the same way for all families.
 mod any_host;
+mod beside_kept;
 mod named_body;
 mod other_formats;
 mod public_body;

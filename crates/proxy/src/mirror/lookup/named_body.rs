@@ -52,7 +52,7 @@ impl ResourceLookup<'_> {
                 name_entry.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
                 return Ok(name_entry);
             }
-            let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
+            let Some(mut name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
                 match Box::pin(self.confirm_name(name_entry)).await {
                     Some(confirmed) => name_entry = confirmed,
                     None => return self.fetch_unshared().await,
@@ -63,6 +63,8 @@ impl ResourceLookup<'_> {
                 *name_entry.head.status_mut() = StatusCode::PRECONDITION_FAILED;
                 return Ok(name_entry);
             }
+            name.is_beside_kept = self.follows_beside_kept().await
+                && Box::pin(self.stored_body_of(name_entry.head.headers())).await.is_none();
             let request = self.request_for_body(name, name_entry.head.headers());
             if matches!(self.mirror_request.form(), StorageForm::File)
                 && !self.entries.store.may_contain(request.key())

@@ -212,6 +212,12 @@ impl<'a> ResourceLookup<'a> {
         {
             return Ok((anonymous_request.step.clone(), response));
         }
+        if matches!(first_step, MirrorStep::Whole)
+            && self.follows_beside_kept().await
+            && let Some(found) = Box::pin(self.resolve_beside_kept()).await
+        {
+            return Ok(found);
+        }
         let has_login = self.mirror_request.credentials.is_some();
         if matches!(self.mirror_request.form(), StorageForm::File)
             && (matches!(first_step, MirrorStep::Whole) || has_login && self.prefers_anonymous())

@@ -47,7 +47,13 @@ async fn imported_len(
         return Ok(None);
     };
     let Ok(etag) = format!("\"{}\"", digest.hex()).try_into() else { return Ok(None) };
-    let name = SharedBodyId { etag, digest: Some(digest), len: None, versioned_path: None };
+    let name = SharedBodyId {
+        etag,
+        digest: Some(digest),
+        len: None,
+        versioned_path: None,
+        is_beside_kept: false,
+    };
     let body_request = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
     let headers =
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use straightway_testing::http::Client;
 use straightway_testing::{Node, wait_until};
 
-use super::sample::sha256;
 use super::{assert_refused, done, folder, run, start};
 use crate::origins::{Origin, Reply};
 
@@ -18,7 +17,7 @@ fn asset(tag: &str) -> String {
 
 /// Publishes or replaces the asset of `tag`, and lets `latest` lead there.
 fn publish(service: &Origin, tag: &str, content: &'static str) {
-    let etag = format!("etag: \"{}\"", sha256(content.as_bytes()));
+    let etag = format!("etag: \"{content}\"");
     service.decides(&asset(tag), move |_| Reply::ok(content).with(etag.clone()));
     let location = format!("location: {}", asset(tag));
     service.decides(LATEST, move |_| Reply::status(302).with(location.clone()));
@@ -166,4 +165,35 @@ fn latest_outlasts_its_repository_and_a_delivery_of_another_asset() {
     done(keep(&near, dir, "forever", &format!("/github{other}")));
     deliver(&near, &far, dir);
     assert_eq!([get(&far, LATEST), get(&far, &other)], ["first", "second"]);
+}
+
+#[test]
+fn a_changed_or_imported_asset_is_downloaded_once_beside_the_kept_one() {
+    let dir = folder();
+    let dir = dir.path();
+    let mut service = Origin::start();
+    let near = node(dir, "near", &service, &[]);
+    let other = node(dir, "other", &service, &[]);
+    let far = node(dir, "far", &service, &["--offline"]);
+    let nightly = asset("nightly");
+    publish(&service, "nightly", "monday");
+    done(keep(&near, dir, "forever", &format!("/github{nightly}")));
+    deliver(&near, &other, dir);
+    // This service ignores conditions.
+    let unchanged = near.client().get(&format!("/github{nightly}")).unwrap();
+    assert!(unchanged.header("cache-status").unwrap().contains("fwd-status=304"));
+    let downloads = || service.count(|asked| asked.method == "GET");
+    for (node, content) in [(&other, "monday"), (&other, "sunday"), (&near, "friday")] {
+        publish(&service, "nightly", content);
+        let before = downloads();
+        assert_eq!([get(node, &nightly), get(node, &nightly), get(node, &nightly)], [content; 3]);
+        assert_eq!(downloads() - before, 1, "{content}");
+    }
+    deliver(&near, &far, dir);
+    assert_eq!(get(&far, &nightly), "monday");
+    service.decides(&nightly, |_| Reply::status(404));
+    assert_eq!(get(&near, &nightly), "monday");
+    service.stop();
+    assert_eq!([get(&near, &nightly), get(&other, &nightly)], ["monday"; 2]);
+    done(run(&near, dir, &["verify", "github:"], b""));
 }

@@ -237,6 +237,7 @@ impl TransferMirror {
                     digest,
                     len: Some(*len),
                     versioned_path: None,
+                    is_beside_kept: false,
                 })
             }
             _ => return None,
