@@ -305,7 +305,7 @@ impl Exporter {
             return Err(member_unreachable_error(member, false));
         }
         selection.missing_members.extend(missing_members.iter().map(|member| member.id));
-        // If a version was also selected by name, all its files are already included. Only add its lock files.
+        // If a version was also selected by name, all its files are already included. Only add its lock files and their tags.
         let key = |artifact: &Artifact| {
             (artifact.route.name().to_string(), artifact.versioned_name().to_string())
         };
@@ -313,10 +313,14 @@ impl Exporter {
             selection.artifacts.iter().map(key).zip(0..).collect();
         for artifact in matches {
             match index_by_key.get(&key(&artifact)) {
-                Some(index) => selection.artifacts[*index].locks.extend(artifact.locks),
+                Some(index) => {
+                    selection.artifacts[*index].locks.extend(artifact.locks);
+                    selection.artifacts[*index].pointers.extend(artifact.pointers);
+                }
                 None => selection.artifacts.push(artifact),
             }
         }
+        selection.warnings.extend(locked::drop_earlier_tags(&mut selection.artifacts));
         if !missing_packages.is_empty() && (!request.partial || selection.artifacts.is_empty()) {
             return Err(locked::missing_packages_error(&missing_packages, request.kept));
         }

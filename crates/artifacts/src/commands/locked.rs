@@ -1,5 +1,6 @@
 //! Finds the stored files to export for the packages listed in a lock file.
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::Preset;
@@ -27,13 +28,17 @@ pub(super) fn select<'a>(
         stored_artifacts.iter().enumerate().filter(|(_, artifact)| is_described(artifact))
     {
         let version = artifact.revision.as_deref().unwrap_or_default();
-        let tags = artifact.pointers.iter().map(String::as_str);
-        let tags = tags.filter(|tag| artifact.name.kind.family().recorded_tag() == Some(tag));
+        // Another list may have moved the tag to a version of which only other files are stored.
+        let tag = artifact.tagged_ms.and(artifact.name.kind.family().recorded_tag());
         by_name
             .entry(group_of(artifact.name.kind, &artifact.name.repository))
             .or_default()
-            .extend([version].into_iter().chain(tags).map(|version| (version, index)));
+            .extend([version].into_iter().chain(tag).map(|version| (version, index)));
     }
+    for versions in by_name.values_mut() {
+        versions.sort_by_key(|(_, index)| Reverse(stored_artifacts[*index].tagged_ms));
+    }
+    let mut needed_tags = BTreeMap::new();
     let mut needed_files = BTreeMap::<usize, BTreeSet<usize>>::new();
     let mut locks = BTreeMap::<usize, BTreeSet<String>>::new();
     let mut missing_packages = Vec::new();
@@ -58,6 +63,10 @@ pub(super) fn select<'a>(
                             entry.or_default().insert(mirror_path);
                         }
                         failure = None;
+                        if stored_artifacts[*index].revision.as_deref() != Some(version) {
+                            needed_tags.insert(*index, version.to_owned());
+                            break;
+                        }
                     }
                     Err(reason) => failure = failure.and(Some(reason)),
                 }
@@ -80,10 +89,34 @@ pub(super) fn select<'a>(
         let mut artifact = stored_artifacts[index].clone();
         artifact.files =
             files.into_iter().map(|file| stored_artifacts[index].files[file].clone()).collect();
+        artifact.pointers.extend(needed_tags.remove(&index));
         artifact.locks = locks.remove(&index).unwrap_or_default();
         artifact
     });
     (selected_artifacts.collect(), missing_packages)
+}
+
+/// Leaves the recorded tag of each repository to the version that got it last, because a bundle cannot tell the order of several. Returns a
+/// warning for each other version.
+pub(super) fn drop_earlier_tags(artifacts: &mut [Artifact]) -> Vec<String> {
+    let mut tagged: Vec<_> = artifacts
+        .iter_mut()
+        .filter(|it| it.tagged_ms.is_some() && !it.pointers.is_empty())
+        .collect();
+    tagged.sort_by_key(|artifact| Reverse(artifact.tagged_ms));
+    let mut repositories = HashSet::new();
+    let mut warnings = Vec::new();
+    for artifact in tagged {
+        if !repositories.insert((artifact.route.root(), artifact.name.to_string()))
+            && let Some(tag) = std::mem::take(&mut artifact.pointers).pop()
+        {
+            warnings.push(format!(
+                "{} travels without the tag {tag}, which has moved to another version in the bundle; name its files by their version, or warm the list again with --keep",
+                artifact.versioned_name()
+            ));
+        }
+    }
+    warnings
 }
 
 /// What a lock's name of a package has in common with that at the mirror, which may begin with a channel or a folder.

@@ -59,7 +59,8 @@ pub(crate) async fn list_versions(
         own_records.map(|record| (&record.artifact.version, &record.artifact)).collect();
     let default_tag = repository.preset.family().recorded_tag();
     let targets = repository.records.iter().filter_map(|record| record.tags.get(default_tag?));
-    let default_version = targets.max_by_key(|target| target.since_ms).map(|it| &it.version);
+    let default_version =
+        targets.clone().max_by_key(|target| target.since_ms).map(|it| &it.version);
     // What is stored under the tag's own paths is no further version, and must go when the tagged one is removed.
     let mut tag_keys = Vec::new();
     if let Some(tag) = default_tag {
@@ -86,6 +87,8 @@ pub(crate) async fn list_versions(
                 continue;
             }
         }
+        let own_targets = targets.clone().filter(|target| target.version == version);
+        artifact.tagged_ms = own_targets.map(|target| target.since_ms).max();
         if default_version == Some(&version) {
             artifact.pointers.extend(default_tag.map(str::to_owned));
             artifact.keys.append(&mut tag_keys);

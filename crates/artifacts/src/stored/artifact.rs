@@ -66,6 +66,8 @@ pub struct Artifact {
     pub documents: Vec<ArtifactDocument>,
     /// When the first response for this version was stored, in milliseconds since the Unix epoch.
     pub(crate) stored_ms: Option<u64>,
+    /// When a package last got its [recorded tag](straightway_mirrors::Family::recorded_tag), which may have moved on since.
+    pub(crate) tagged_ms: Option<u64>,
     /// Statistics on how clients have pulled this version.
     pub pulls: PullStats,
     /// The cache keys of this version's URL-to-file mappings, metadata documents and URL-keyed bodies, including keys shared with other

@@ -55,6 +55,7 @@ impl StoredRepository {
             pulls: pulls.cloned().unwrap_or_default(),
             revision,
             stored_ms: None,
+            tagged_ms: None,
             pointers: Vec::new(),
             platforms: Vec::new(),
             attestations: Vec::new(),

@@ -197,3 +197,30 @@ fn a_changed_or_imported_asset_is_downloaded_once_beside_the_kept_one() {
     assert_eq!([get(&near, &nightly), get(&other, &nightly)], ["monday"; 2]);
     done(run(&near, dir, &["verify", "github:"], b""));
 }
+
+#[test]
+fn a_list_is_exported_after_another_list_has_moved_latest() {
+    let dir = folder();
+    let dir = dir.path();
+    let service = Origin::start();
+    let near = node(dir, "near", &service, &[]);
+    let far = node(dir, "far", &service, &["--offline"]);
+    let list = format!("/github{LATEST}\n");
+    for (tag, content) in [("v2", "withdrawn"), ("v1", "first")] {
+        publish(&service, tag, content);
+        done(keep(&near, dir, "forever", &list));
+    }
+    let [other, other_asset] = [LATEST, &asset("v3")].map(|path| format!("{path}.exe"));
+    service.decides(&other_asset, |_| Reply::ok("second"));
+    service.decides(&other, move |_| Reply::status(302).with(format!("location: {other_asset}")));
+    done(keep(&near, dir, "forever", &format!("/github{other}")));
+
+    for (list, expected) in [(list.clone(), "504"), (format!("{list}/github{other}"), "second")] {
+        let export = run(&near, dir, &["export", "--file", "-", "-o", "-"], list.as_bytes());
+        let is_untagged = String::from_utf8_lossy(&export.stderr).contains("@v1 travels without");
+        assert_eq!(is_untagged, expected == "second");
+        done(run(&far, dir, &["import", "-", "--keep", "forever"], &done(export)));
+        assert_eq!([get(&far, LATEST), get(&far, &other)], ["first", expected]);
+        assert_eq!(get(&far, &asset("v2")), "504");
+    }
+}
