@@ -247,6 +247,29 @@ impl<'a> RecordReader<'a> {
         self.public_file(&path, self.reader.client_request.method.clone(), request_headers).await
     }
 
+    /// Serves the recorded plain file that `location` names, whichever case its repository had when the file was stored.
+    pub(crate) async fn serve_in_any_case(
+        &self,
+        location: &UpstreamLocation,
+        request_headers: HeaderMap,
+    ) -> Option<ProxyResponse> {
+        let preset = self.name.kind;
+        if !preset.ignores_case()
+            || preset.family().plain_files().is_none()
+            || location.host.is_some()
+        {
+            return None;
+        }
+        let RequestedArtifact { version, file: name, .. } = preset.subject(location)?;
+        let path = self.all().into_iter().find_map(|StoredRecord { artifact, .. }| {
+            let file = artifact.files.iter().find(|file| {
+                version.as_ref() == Some(&artifact.version) && name.as_ref() == Some(&file.name)
+            })?;
+            self.locate(&artifact.path_of(file))
+        })?;
+        self.public_file(&path, self.reader.client_request.method.clone(), request_headers).await
+    }
+
     /// Opens the file that is stored at `path` for all clients. Never contacts the origin.
     pub(crate) async fn public_file(
         &self,

@@ -38,7 +38,14 @@ impl RecordedPackage<'_> {
             (_, RecordRole::Own(responder)) => {
                 self.own_file(place, headers).await?.map(|file| responder.send_file(file, place))
             }
-            (_, RecordRole::Substitute(_)) => records.serve_moved_file(place, headers).await,
+            (_, RecordRole::Substitute(last_headers)) => {
+                match records.serve_moved_file(place, headers.clone()).await {
+                    None if last_headers.is_none() => {
+                        records.serve_in_any_case(place, headers).await
+                    }
+                    response => response,
+                }
+            }
         })
     }
 

@@ -224,3 +224,23 @@ fn a_list_is_exported_after_another_list_has_moved_latest() {
         assert_eq!(get(&far, &asset("v2")), "504");
     }
 }
+
+#[test]
+fn only_the_owner_and_the_repository_may_be_in_another_case() {
+    let dir = folder();
+    let dir = dir.path();
+    let service = Origin::start();
+    let near = node(dir, "near", &service, &[]);
+    let far = node(dir, "far", &service, &["--offline"]);
+    publish(&service, "v1", "first");
+    done(keep(&near, dir, "forever", &format!("/github{LATEST}")));
+    deliver(&near, &far, dir);
+    for (path, expected) in [
+        ("/team/TOOL/releases/download/v1/tool", "first"),
+        ("/team/TOOL/releases/latest/download/tool", "first"),
+        ("/team/tool/releases/download/V1/tool", "504"),
+        ("/team/tool/releases/download/v1/Tool", "504"),
+    ] {
+        assert_eq!(get(&far, path), expected, "{path}");
+    }
+}
