@@ -135,15 +135,15 @@ impl<'a> Inventory<'a> {
         search.run(inventory.repositories(&search.scope)?, self.caches)
     }
 
-    /// Returns the paths of the stored [shared indexes](straightway_mirrors::PlainFiles::is_shared_index), by the name of their mirror.
+    /// Returns the paths of the stored [shared indexes](straightway_mirrors::PlainFiles::is_shared_index), by the root of their mirrors.
     pub(crate) fn shared_indexes(
         &self,
         kind: &'static dyn Preset,
-    ) -> Result<HashMap<Arc<str>, Vec<String>>, InventoryError> {
+    ) -> Result<HashMap<Option<String>, Vec<String>>, InventoryError> {
         let mirrors = self.repositories(&ArtifactName::shared_indexes(kind))?;
         let paths_of = |mirror: &StoredRepository| {
             let paths = mirror.keys.iter().map(|key| mirror.path_of(key));
-            (mirror.route.name().clone(), paths.collect())
+            (mirror.route.root(), paths.collect())
         };
         Ok(mirrors.iter().map(paths_of).collect())
     }
@@ -225,6 +225,7 @@ impl<'a> Inventory<'a> {
             for (repository, mut versions) in chunk.iter().zip(version_lists) {
                 for artifact in &mut versions {
                     self.move_to_serving_route(artifact);
+                    self.move_to_storing_route(artifact);
                     if !artifact.absent_keys.is_empty() || self.holdings.is_reported(artifact) {
                         self.try_as_client(artifact);
                     }
@@ -245,6 +246,35 @@ impl<'a> Inventory<'a> {
             .find(|route| route.shares_records_with(&artifact.route) && route.shows_own(record))
         {
             artifact.route = route.clone();
+        }
+    }
+
+    /// Attributes plain files that a later mirror of their origin has fetched with its credentials to that mirror, because only that one
+    /// can read their rows and list them.
+    fn move_to_storing_route(&self, artifact: &mut Artifact) {
+        if artifact.name.kind.family().plain_files().is_none() {
+            return;
+        }
+        let first = artifact.route.clone();
+        let mut routes = self.caches.local.routes().iter().filter(|route| {
+            !route.key_scope().is_empty()
+                && route.shares_records_with(&first)
+                && route.name() != first.name()
+        });
+        let is_moved = routes.any(|route| {
+            artifact.route = route.clone();
+            let mut stored = artifact
+                .files
+                .iter()
+                .filter_map(|file| Some((&file.path, file.body_key.as_ref()?)))
+                .peekable();
+            stored.peek().is_some()
+                && stored.all(|(path, key)| {
+                    self.holdings.anonymous_keys(artifact, path, None).contains(key)
+                })
+        });
+        if !is_moved {
+            artifact.route = first;
         }
     }
 

@@ -18,8 +18,8 @@ use tokio::task::spawn_blocking;
 use crate::stored::Artifact;
 use crate::stored::reader::StoredReader;
 
-/// The paths of the stored shared indexes, by the name of their mirror.
-pub(crate) type SharedIndexes = HashMap<Arc<str>, Vec<String>>;
+/// The paths of the stored shared indexes, by the root of their mirrors.
+pub(crate) type SharedIndexes = HashMap<Option<String>, Vec<String>>;
 
 /// The result of one search in each mirror, by its name.
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl FoundRows {
     pub(crate) async fn search(
         reader: &StoredReader,
         artifacts: &[&Artifact],
-        mut indexes: SharedIndexes,
+        indexes: SharedIndexes,
     ) -> Result<Self, TransferError> {
         let mut by_mirror = BTreeMap::new();
         for artifact in artifacts {
@@ -51,8 +51,8 @@ impl FoundRows {
         for (mirror, (kind, artifact, file_paths)) in by_mirror {
             let (site, _) = reader.begin_record(artifact)?;
             let holders = reader.new_holders();
-            let [files, indexes] =
-                [file_paths, indexes.remove(mirror).unwrap_or_default()].map(by_path_at_origin);
+            let index_paths = indexes.get(&artifact.route.root()).cloned().unwrap_or_default();
+            let [files, indexes] = [file_paths, index_paths].map(by_path_at_origin);
             let runtime = Handle::current();
             let search = move || {
                 let mut open = |path: &str| {

@@ -220,7 +220,9 @@ impl Finder {
         let mut indexes = SharedIndexes::new();
         for kind in kinds {
             let scan = self.with_inventory(move |inventory| inventory.shared_indexes(kind));
-            indexes.extend(scan.await?.0);
+            for (root, paths) in scan.await?.0 {
+                indexes.entry(root).or_default().extend(paths);
+            }
         }
         Ok(FoundRows::search(reader, artifacts, indexes).await?)
     }

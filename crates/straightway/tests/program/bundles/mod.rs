@@ -10,6 +10,7 @@ mod large;
 mod needed;
 mod on_demand;
 mod output_file;
+mod plain_files;
 mod releases;
 mod repairs;
 mod restored_disks;

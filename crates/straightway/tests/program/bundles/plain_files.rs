@@ -1,0 +1,66 @@
+//! The rows and the hashes of the files that a lock names.
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+use straightway_testing::Node;
+
+use super::{done, folder, run, start};
+use crate::origins::{Origin, Reply};
+
+const PACKAGE: &str = "tool-1.0-0.conda";
+
+/// Has the conda channel `team`, and one Go module.
+fn service() -> Origin {
+    Origin::answering(|asked| match &*asked.target {
+        "/team/noarch/repodata.json" => {
+            let rows = json!({ PACKAGE: { "name": "tool", "version": "1.0" } });
+            Reply::ok(json!({ "packages.conda": rows }).to_string())
+        }
+        "/git.example/m/@v/v1.0.0.mod" => Reply::ok("module git.example/m\n"),
+        "/git.example/m/@v/v1.0.0.info" => Reply::ok(r#"{"Version":"v1.0.0"}"#),
+        path if path.ends_with(PACKAGE) => Reply::ok("package"),
+        _ => Reply::status(404),
+    })
+}
+
+/// Each of the `routes` is a kind, and further settings.
+fn node(dir: &Path, name: &str, origin: &str, routes: &[(&str, &str)], flags: &[&str]) -> Node {
+    let config = dir.join(format!("{name}.toml"));
+    let route = |(kind, settings): &(&str, &str)| {
+        format!("[[route]]\nmirror = '{kind}'\norigin = '{origin}'\n{settings}\n")
+    };
+    fs::write(&config, routes.iter().map(route).collect::<String>()).unwrap();
+    let flags = [&["--config", config.to_str().unwrap()], flags].concat();
+    start(dir, name, "32MiB", &flags.into_iter().map(str::to_owned).collect::<Vec<_>>())
+}
+
+/// Returns the command's warnings.
+fn keep(node: &Node, dir: &Path, lock: &str) -> String {
+    let output = run(node, dir, &["warm", "--keep", "forever", "--file", "-"], lock.as_bytes());
+    let warnings = String::from_utf8_lossy(&output.stderr).into_owned();
+    done(output);
+    warnings
+}
+
+#[test]
+fn a_private_channel_has_rows_behind_an_open_route_to_its_origin() {
+    let dir = folder();
+    let dir = dir.path();
+    let service = service();
+    let login = dir.join("login");
+    fs::write(&login, "me:secret").unwrap();
+    let private = format!("path = '/private/'\ncredentials_file = '{}'", login.display());
+    let routes = [("conda", ""), ("conda", &private)];
+    let near = node(dir, "near", &service.url(), &routes, &[]);
+    let far = node(dir, "far", &service.url(), &routes, &["--offline"]);
+    let lock = format!("@EXPLICIT\nhttp://{}/private/team/noarch/{PACKAGE}\n", near.data);
+    let warnings = keep(&near, dir, &lock);
+    assert!(!warnings.contains("no stored index"), "{warnings}");
+    let bundle = done(run(&near, dir, &["export", "--file", "-", "-o", "-"], lock.as_bytes()));
+    done(run(&far, dir, &["import", "-"], &bundle));
+    for (route, is_listed) in [("private", true), ("conda", false)] {
+        let index = far.client().get(&format!("/{route}/team/noarch/repodata.json")).unwrap();
+        assert_eq!(index.text().contains(PACKAGE), is_listed, "{route}");
+    }
+}
