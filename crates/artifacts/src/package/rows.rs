@@ -86,13 +86,16 @@ pub(crate) fn unlisted_warning<'a>(
         record.kind.family().plain_files().is_some_and(PlainFiles::has_rows)
             && record.files.iter().any(|file| file.rows.is_empty())
     });
-    let first = unlisted.next()?.name();
+    let first = unlisted.next()?;
+    let note = first.kind.family().plain_files()?.unlisted_note();
+    let note = note.map(|note| format!(". {note}")).unwrap_or_default();
+    let first = first.name();
     let others = match unlisted.count() {
         0 => String::new(),
         count => format!(", like {count} more,"),
     };
     Some(format!(
-        "{first}{others} is in no stored index of its service, so an offline node serves it only by its URL; if the service lists it, warm its lock again with --keep in a few minutes"
+        "{first}{others} is in no stored index of its service, so an offline node serves it only by its URL; if the service lists it, warm its lock again with --keep in a few minutes{note}"
     ))
 }
 

@@ -17,6 +17,12 @@ impl PlainFiles for Conda {
         true
     }
 
+    fn unlisted_note(&self) -> Option<&'static str> {
+        Some(
+            "That does not help if the channel's base_url puts its files in another folder than its index, so install those from the lock",
+        )
+    }
+
     fn is_shared_index(&self, path: &str) -> bool {
         INDEX_FORMS.contains(&file_name(path))
     }

@@ -68,6 +68,11 @@ pub trait PlainFiles: Sync {
         false
     }
 
+    /// A sentence for that warning, if the service may list a file in a way that gives it no row.
+    fn unlisted_note(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Whether `path` is an index of many packages, from which [`Self::find_rows`] may read.
     fn is_shared_index(&self, _path: &str) -> bool {
         false

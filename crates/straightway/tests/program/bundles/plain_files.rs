@@ -64,3 +64,13 @@ fn a_private_channel_has_rows_behind_an_open_route_to_its_origin() {
         assert_eq!(index.text().contains(PACKAGE), is_listed, "{route}");
     }
 }
+
+#[test]
+fn the_warning_for_a_package_apart_from_its_index_names_base_url() {
+    let dir = folder();
+    let service = service();
+    let near = node(dir.path(), "near", &service.url(), &[("conda", "")], &[]);
+    let lock = format!("@EXPLICIT\n{}/files/noarch/{PACKAGE}\n", service.url());
+    let warnings = keep(&near, dir.path(), &lock);
+    assert!(warnings.contains("base_url"), "{warnings}");
+}
