@@ -1,6 +1,7 @@
 //! Sends the requests of real clients to a node, for [`warm`](crate::warm). Each family uses it to list the responses that a target needs.
 pub(crate) mod carry_over;
 pub(crate) mod error;
+pub(crate) mod hash_check;
 pub(crate) mod indexes;
 pub(crate) mod listing;
 pub(crate) mod observer;

@@ -132,7 +132,7 @@ impl Exporter {
                 || artifacts.iter().any(|artifact| artifact.name.kind.family() != Family::Hub);
             let earlier_files =
                 force_requested_content(request.since, &request.locked, with_bundle_digests);
-            let artifacts =
+            let mut artifacts =
                 self.with_withdrawals(self.finder.with_aliases(artifacts).await).await?;
             let content_warnings = content_warnings(&artifacts);
             let unrecorded: Vec<_> =
@@ -140,7 +140,11 @@ impl Exporter {
             let rows = Box::pin(self.finder.find_rows(&reader, &unrecorded)).await?;
             let reader = ArtifactReader::with_rows(reader, rows);
             let mut builder = ExportBuilder::new(reader, earlier_files, request.verify);
-            let failures = Box::pin(add_all(&mut builder, artifacts, request.partial)).await?;
+            let failures = Box::pin(add_all(&mut builder, &artifacts, request.partial)).await?;
+            artifacts
+                .retain(|artifact| !failures.contains_key(&artifact.versioned_name().to_string()));
+            let reader = StoredReader::new(proxy, operator);
+            Box::pin(locked::verify_contents(&reader, &request.locked, &artifacts)).await?;
             omitted_names.extend(failures.keys().cloned());
             let bundle = builder.finish().await?;
             let mut lock_warnings =
@@ -379,7 +383,7 @@ fn unwanted_warning(artifact: &Artifact) -> Option<String> {
 /// Adds `artifacts` to a bundle. If `is_partial`, some may fail, but not all. Returns the message for each of those, by its name.
 async fn add_all(
     builder: &mut ExportBuilder,
-    artifacts: Vec<Artifact>,
+    artifacts: &[Artifact],
     is_partial: bool,
 ) -> Result<BTreeMap<String, String>, KeepError> {
     let mut failures = BTreeMap::new();

@@ -2,12 +2,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use futures_util::TryStreamExt as _;
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::Preset;
-use straightway_mirrors::lock::{LockedPackage, OfferedFile, WheelGap, describe_index};
+use straightway_mirrors::lock::{LockHash, LockedPackage, OfferedFile, WheelGap, describe_index};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind};
 
+use crate::client::error::WarmError;
+use crate::client::hash_check::HashCheck;
 use crate::error::KeepError;
+use crate::stored::reader::StoredReader;
 use crate::stored::{Artifact, ArtifactFile};
 
 /// Maximum number of packages listed in an error message.
@@ -248,6 +252,66 @@ pub(super) fn verify(
         wheel_gaps.extend(package.find_wheel_gap(&names));
     }
     Ok(WheelGap::warnings(&wheel_gaps))
+}
+
+/// Checks the selected `artifacts` against those hashes of plain files that no record has, such as an MD5. That takes a read of each file.
+pub(super) async fn verify_contents(
+    reader: &StoredReader,
+    packages: &[LockedPackage],
+    artifacts: &[Artifact],
+) -> Result<(), KeepError> {
+    let mut by_name = HashMap::<_, Vec<_>>::new();
+    for artifact in artifacts.iter().filter(|it| it.name.kind.family().plain_files().is_some()) {
+        let group = group_of(artifact.name.kind, &artifact.name.repository);
+        by_name.entry((group, &artifact.revision)).or_default().push(artifact);
+    }
+    for package in packages {
+        let key = (group_of(package.name.kind, &package.name.repository), &package.name.version);
+        // Several mirrors may have the file, and one of them must have the lock's bytes.
+        let mut outcomes = BTreeMap::new();
+        for artifact in by_name.get(&key).into_iter().flatten() {
+            for file in &artifact.files {
+                let hashes = package.lock_hashes_of(&file.name);
+                if hashes.iter().any(|hash| !matches!(hash, LockHash::Digest(_)))
+                    && file.missing.is_none()
+                    && package.name.ends(&artifact.name.repository)
+                    && is_in_folder(package, file)
+                    && !matches!(outcomes.get(&file.name), Some(Ok(())))
+                {
+                    outcomes
+                        .insert(&file.name, check_content(reader, artifact, file, &hashes).await);
+                }
+            }
+        }
+        if let Some(error) = outcomes.into_values().find_map(Result::err) {
+            return Err(KeepError::Conflict(format!(
+                "{} cannot be exported: {error}",
+                package.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn check_content(
+    reader: &StoredReader,
+    artifact: &Artifact,
+    file: &ArtifactFile,
+    hashes: &[LockHash],
+) -> Result<(), WarmError> {
+    let unreadable = |error| {
+        WarmError::unusable(
+            &file.path,
+            format!("cannot be read to check its hash ({error}); warm or import it"),
+        )
+    };
+    let (_, mut body) = reader.open_file(artifact, file).await.map_err(unreadable)?;
+    let mut check = HashCheck::new(&file.path, hashes);
+    while let Some(bytes) = body.try_next().await.map_err(unreadable)? {
+        check.update(&bytes)?;
+        tokio::task::consume_budget().await;
+    }
+    check.finish().await
 }
 
 /// Returns the indices in `artifact.files` of the files that `package` needs. Fails if a required file is not stored.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
-    BundleOperator, HolderClient, TransferError, TransferMirror, collect,
+    BundleOperator, FoundBody, HolderClient, TransferError, TransferMirror, collect,
 };
 
 use super::artifact::{Artifact, ArtifactFile};
@@ -27,6 +27,16 @@ impl StoredReader {
         self.proxy.holders()
     }
 
+    /// Opens a stored file as a stream.
+    pub(crate) async fn open_file(
+        &self,
+        artifact: &Artifact,
+        file: &ArtifactFile,
+    ) -> Result<FoundBody, TransferError> {
+        let (site, _) = self.begin_record(artifact)?;
+        SourceFile::from_file(&site, file).open(&self.holders).await
+    }
+
     /// Reads a stored file into memory. Fails if the file is unreadable or longer than `max_bytes`.
     pub(crate) async fn read_file(
         &self,
@@ -34,10 +44,10 @@ impl StoredReader {
         file: &ArtifactFile,
         max_bytes: u64,
     ) -> Result<Vec<u8>, TransferError> {
-        let (site, _) = self.begin_record(artifact)?;
-        let source = SourceFile::from_file(&site, file);
-        let body = source.open(&self.holders).await?;
-        collect(Some(body), max_bytes).await.ok_or_else(|| source.unreadable_error())
+        let body = self.open_file(artifact, file).await?;
+        collect(Some(body), max_bytes)
+            .await
+            .ok_or_else(|| TransferError::Unreadable(file.path.clone()))
     }
 
     /// Finds the mirror of a stored version, and creates the version's record with an empty file list.

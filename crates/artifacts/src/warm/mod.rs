@@ -4,7 +4,6 @@
 //! itself. [`WarmRun`] runs the steps.
 mod bucket;
 mod keeper;
-mod locked;
 mod room;
 mod summary;
 mod warming;

@@ -3,9 +3,9 @@ use http::Method;
 
 use super::{WarmItem, WarmRun};
 use crate::client::error::WarmError;
+use crate::client::hash_check::HashCheck;
 use crate::client::listing::WantedResponse;
 use crate::client::requests::{CacheOutcome, ClientRequest, ResponseSummary};
-use crate::warm::locked::HashCheck;
 
 impl WarmRun<'_> {
     /// Fetches an item, and its alias path if any. Each request has its own retries, so that a failed alias repeats no download.

@@ -374,7 +374,7 @@ impl LockedPackage {
     }
 
     /// Returns all hashes that the lock file allows for `file`, also those that are no digests.
-    pub(crate) fn lock_hashes_of(&self, file: &str) -> Vec<LockHash> {
+    pub fn lock_hashes_of(&self, file: &str) -> Vec<LockHash> {
         let kind = self.name.kind.record_kind();
         self.hashes_of(file).iter().filter_map(|hash| LockHash::parse(kind, hash)).collect()
     }

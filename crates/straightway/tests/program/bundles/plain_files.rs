@@ -5,10 +5,12 @@ use std::path::Path;
 use serde_json::json;
 use straightway_testing::Node;
 
-use super::{done, folder, run, start};
+use super::{assert_refused, done, folder, run, start};
 use crate::origins::{Origin, Reply};
 
 const PACKAGE: &str = "tool-1.0-0.conda";
+const PACKAGE_MD5: &str = "efe90a8e604a7c840e88d03a67f6b7d8";
+const MANIFEST_HASH: &str = "ilaDEm9vw95+NEtEpvNpEajJAwgYQeZJvBRQy2dj5AY=";
 
 /// Has the conda channel `team`, and one Go module.
 fn service() -> Origin {
@@ -73,4 +75,22 @@ fn the_warning_for_a_package_apart_from_its_index_names_base_url() {
     let lock = format!("@EXPLICIT\n{}/files/noarch/{PACKAGE}\n", service.url());
     let warnings = keep(&near, dir.path(), &lock);
     assert!(warnings.contains("base_url"), "{warnings}");
+}
+
+#[test]
+fn an_export_checks_the_hashes_that_no_record_has() {
+    let dir = folder();
+    let dir = dir.path();
+    let service = service();
+    for (kind, start, hash) in [
+        ("conda", format!("@EXPLICIT\n{}/team/noarch/{PACKAGE}#", service.url()), PACKAGE_MD5),
+        ("go", "git.example/m v1.0.0/go.mod h1:".to_owned(), MANIFEST_HASH),
+    ] {
+        let near = node(dir, kind, &service.url(), &[(kind, "")], &[]);
+        let export =
+            |lock: &str| run(&near, dir, &["export", "--file", "-", "-o", "-"], lock.as_bytes());
+        keep(&near, dir, &format!("{start}{hash}\n"));
+        done(export(&format!("{start}{hash}\n")));
+        assert_refused(&export(&format!("{start}0000{}\n", &hash[4..])), "has another hash");
+    }
 }

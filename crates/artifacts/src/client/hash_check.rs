@@ -1,4 +1,4 @@
-//! Verifies downloads against a lock file's hashes.
+//! [`HashCheck`]: verifies a file against a lock file's hashes.
 use std::collections::HashSet;
 use std::io::{self, Seek as _, Write as _};
 
@@ -16,7 +16,7 @@ const MAX_BUFFERED_BYTES: usize = 4 << 20;
 const MAX_PACKED_BYTES: usize = 512 << 20;
 
 /// Hashes a response body, and checks the result against the hashes that a lock file allows.
-pub(super) struct HashCheck<'a> {
+pub(crate) struct HashCheck<'a> {
     path: &'a str,
     allowed_hashes: &'a [LockHash],
     hashers: Vec<Hasher>,
@@ -27,7 +27,7 @@ pub(super) struct HashCheck<'a> {
 
 impl<'a> HashCheck<'a> {
     /// Creates a check of the file at `path` against the `allowed_hashes`. If there are none, every body passes.
-    pub(super) fn new(path: &'a str, allowed_hashes: &'a [LockHash]) -> Self {
+    pub(crate) fn new(path: &'a str, allowed_hashes: &'a [LockHash]) -> Self {
         let mut check = Self {
             path,
             allowed_hashes,
@@ -52,7 +52,7 @@ impl<'a> HashCheck<'a> {
         check
     }
 
-    pub(super) fn update(&mut self, bytes: &[u8]) -> Result<(), WarmError> {
+    pub(crate) fn update(&mut self, bytes: &[u8]) -> Result<(), WarmError> {
         self.hashers.iter_mut().for_each(|hasher| hasher.update(bytes));
         self.md5.iter_mut().for_each(|md5| md5.update(bytes));
         let Some((_, copy)) = &mut self.packed_copy else { return Ok(()) };
@@ -68,7 +68,7 @@ impl<'a> HashCheck<'a> {
         })
     }
 
-    pub(super) async fn finish(self) -> Result<(), WarmError> {
+    pub(crate) async fn finish(self) -> Result<(), WarmError> {
         let digests = self.hashers.iter().map(|hasher| LockHash::Digest(hasher.actual()));
         let md5 = self.md5.map(|md5| LockHash::Md5(md5.into_hex()));
         let mut actual_hashes: Vec<_> = digests.chain(md5).collect();
