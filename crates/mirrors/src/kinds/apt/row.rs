@@ -1,5 +1,6 @@
 //! The paragraph of a list that describes one package.
 use super::paths::resolve;
+use crate::path::percent_decode;
 use crate::record::RecordedFile;
 
 /// Maximum length of a row. Debian's longest has 76 KB.
@@ -36,6 +37,7 @@ pub(super) fn listed_row(
             field = name.to_ascii_lowercase();
             let is_right = match &*field {
                 "package" => Some(is_file_of(&file.name, value)),
+                "version" => Some(has_version(&file.name, value)),
                 "filename" => Some(resolve(folder, value).any(|resolved| resolved == path)),
                 "size" => Some(value.parse() == Ok(file.size)),
                 "sha256" => Some(value.eq_ignore_ascii_case(&sha256)),
@@ -62,11 +64,28 @@ pub(super) fn listed_row(
 }
 
 /// Whether the name of `file` begins with `package` and its version. Commands and rules go by the file, so a row must not offer it as
-/// another package. The version is not compared, because vendors write `current` there.
+/// another package.
 fn is_file_of(file: &str, package: &str) -> bool {
     file.split_at_checked(package.len()).is_some_and(|(name, rest)| {
         !name.is_empty()
             && name.eq_ignore_ascii_case(package)
             && matches!(rest.as_bytes(), [b'_', ..] | [b'-', b'0'..=b'9', ..])
     })
+}
+
+/// Whether `version` agrees with a `file` named `NAME_VERSION_ARCHITECTURE`. Vendors leave out the revision, change the punctuation, or
+/// write `current` there.
+fn has_version(file: &str, version: &str) -> bool {
+    let words = |version: &str| {
+        let without_epoch = version.split_once(':').map_or(version, |(_, rest)| rest);
+        without_epoch.replace(['-', '+', '~'], ".")
+    };
+    let stated = match file.split('_').collect::<Vec<_>>()[..] {
+        [_, stated, _, ..] if stated.starts_with(|first: char| first.is_ascii_digit()) => {
+            words(&percent_decode(stated))
+        }
+        _ => return true,
+    };
+    stated == words(version)
+        || version.rsplit_once('-').is_some_and(|(upstream, _)| stated == words(upstream))
 }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use crate::kinds::apt::preset::Apt;
-use crate::kinds::apt::row::MAX_ROW_BYTES;
+use crate::kinds::apt::row::{MAX_ROW_BYTES, listed_row};
 use crate::path::{file_name, parent};
 use crate::record::{ArtifactRecord, IndexRow, RecordKind, RecordedFile, encoded_path};
 use crate::{Algorithm, Digest, IndexInputs, PlainFiles, Sha256, SigningKey, WrittenDocument};
@@ -258,6 +258,25 @@ fn a_row_stands_only_for_its_own_file() {
     }
     let unhashed = good.split("SHA256").next().unwrap();
     assert_eq!(written(LIST, &[record_with_row(LIST, unhashed)]), Some(good + "\n"));
+}
+
+#[test]
+fn a_row_has_the_version_that_the_name_of_its_file_states() {
+    for (name, version, is_listed) in [
+        ("tool_1.2-3_all.deb", "1.2-3", true),
+        ("tool_1.2-3_all.deb", "4:1.2-3", true),
+        ("tool_4%3a1.2-3_all.deb", "4:1.2-3", true),
+        ("tool_1.2-rc1_linux_amd64.deb", "1.2~rc1-1", true),
+        ("tool_current_all.deb", "1.2", true),
+        ("tool-1.2-x86_64.deb", "1.2-1", true),
+        ("tool_1.2-3_all.deb", "1.2-4", false),
+        ("tool_1.2_all.deb", "1.2.1", false),
+        ("tool_1.2_all.deb", "1.2\nVersion: 9", false),
+    ] {
+        let text = format!("{}Version: {version}\n", row(name));
+        let listed = listed_row(&text, "", name, &record(name).files[0]);
+        assert_eq!(listed.is_some(), is_listed, "{name} {version}");
+    }
 }
 
 proptest! {
