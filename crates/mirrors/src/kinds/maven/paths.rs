@@ -46,7 +46,9 @@ pub(super) fn is_released(path: &str) -> bool {
 
 /// Converts an artifact's folder to Maven coordinates, such as `org/example/lib` to `org.example:lib`.
 pub(super) fn coordinates(folder: &str) -> Option<String> {
-    let (group, artifact) =
-        folder.rsplit_once('/').filter(|_| !folder.split('/').any(str::is_empty))?;
+    if folder.split('/').any(str::is_empty) {
+        return None;
+    }
+    let (group, artifact) = folder.rsplit_once('/')?;
     Some(format!("{}:{artifact}", group.replace('/', ".")))
 }

@@ -152,7 +152,7 @@ fn new_item(package: &str, part: Part, path: String) -> Option<InstallItem> {
 fn portable_tarball(package: &str, version: &str) -> Option<InstallItem> {
     let is_portable =
         !package.split(['-', '/', '.', '_']).any(|word| PLATFORM_WORDS.contains(&word));
-    tarball_item(package, version).filter(|_| is_portable)
+    if is_portable { tarball_item(package, version) } else { None }
 }
 
 /// The package and the range or tag of a dependency. `None` if it comes from Git, a URL or a folder.

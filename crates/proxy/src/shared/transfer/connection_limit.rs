@@ -112,8 +112,10 @@ impl ConnectionLimit {
 
     /// Measures throughput, then raises the limit or undoes an increase that did not help.
     pub(crate) fn observe(&mut self, now: Instant, progress: FillProgress) {
-        let Some((started_at, start)) = self.sample_start.filter(|_| progress.active_responses > 0)
-        else {
+        if progress.active_responses == 0 {
+            self.sample_start = None;
+        }
+        let Some((started_at, start)) = self.sample_start else {
             self.sample_start =
                 (progress.active_responses >= self.current()).then_some((now, progress));
             return;

@@ -80,7 +80,8 @@ impl Package {
         let version = self.version.clone().or_else(|| version_of(&first_archive.file_name()));
         let mut package =
             LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), target_machines)?;
-        let inferred_index = index_of_file(&first_archive.url).filter(|_| self.index.is_none());
+        let inferred_index =
+            if self.index.is_none() { index_of_file(&first_archive.url) } else { None };
         package.is_index_inferred = inferred_index.is_some();
         package.indexes.extend(inferred_index);
         package.indexes.push(index_url(self.index.as_deref().unwrap_or_default()));
