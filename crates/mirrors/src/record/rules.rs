@@ -64,10 +64,12 @@ pub trait KindRules: Sync {
     /// Says what `page` can add to the record of `version`, which has `files`. `None` if it is no source for records.
     fn rate_page(
         &self,
-        page: &StoredPage,
-        version: &str,
-        files: &[(String, RecordedFile)],
-    ) -> Option<PageRating>;
+        _page: &StoredPage,
+        _version: &str,
+        _files: &[(String, RecordedFile)],
+    ) -> Option<PageRating> {
+        None
+    }
 
     /// How the entries of a [page](Self::page) are found.
     fn page_syntax(&self) -> PageSyntax {

@@ -10,7 +10,6 @@ use crate::path::percent_decode;
 use crate::record::artifact::{ArtifactRecord, RecordedFile};
 use crate::record::names::{is_lower_hex, is_word};
 use crate::record::rules::{KindRules, ok_response};
-use crate::record::{PageRating, StoredPage};
 
 /// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
@@ -66,15 +65,6 @@ impl KindRules for ImageRules {
     ) -> Vec<ArtifactRecord> {
         record.files = files.into_iter().map(|(_, file)| file).collect();
         vec![record]
-    }
-
-    fn rate_page(
-        &self,
-        _page: &StoredPage,
-        _version: &str,
-        _files: &[(String, RecordedFile)],
-    ) -> Option<PageRating> {
-        None
     }
 }
 

@@ -5,9 +5,7 @@ use crate::digest::Algorithm;
 use crate::path::percent_decode;
 use crate::preset::{Preset, UpstreamLocation};
 use crate::record::names::{encode_segment, is_safe_relative_path};
-use crate::record::{
-    ArtifactRecord, KindRules, PageRating, RecordedFile, StoredPage, encoded_path, is_safe_path,
-};
+use crate::record::{ArtifactRecord, KindRules, RecordedFile, encoded_path, is_safe_path};
 use crate::resource::StorageForm;
 
 /// Derives all from what the preset says about paths.
@@ -81,15 +79,6 @@ impl KindRules for PlainRules {
             }
         }
         records
-    }
-
-    fn rate_page(
-        &self,
-        _page: &StoredPage,
-        _version: &str,
-        _files: &[(String, RecordedFile)],
-    ) -> Option<PageRating> {
-        None
     }
 }
 
