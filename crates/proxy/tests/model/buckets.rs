@@ -43,8 +43,9 @@ fn a_project_that_was_served_from_a_bucket_never_becomes_a_404() {
         });
         let verdict = judge(&scenario, &history);
         assert_eq!(verdict, Ok(()), "seed {seed}: {bucket:?}, {scenario:?}\n{history}");
-        tally
-            .end_run(history.visits.iter().flat_map(|visit| situation(&scenario, &history, visit)));
+        tally.end_run(
+            history.visits.iter().filter_map(|visit| situation(&scenario, &history, visit)),
+        );
     }
     tally.check(&[Situation::UnknownProject, Situation::ClosedProject, Situation::PurgedProject]);
 }

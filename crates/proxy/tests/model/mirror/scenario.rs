@@ -18,6 +18,7 @@ const PUBLIC_URLS: [Option<&str>; 4] = [
 ];
 
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "a scenario chooses each apart from the others")]
 pub(super) struct Mirror {
     pub(super) kind: Kind,
     /// Whether the files lie on the second server, behind signatures.

@@ -103,7 +103,11 @@ impl EntryFetch<'_> {
     /// Whether one of `keys` has a page, or cannot be read.
     async fn may_have_page(&self, keys: Vec<String>) -> bool {
         // Clients get a page before it is stored. It leaves the fetches only after that, so they are searched first.
-        if self.entries.in_flight.has_arriving_success(|key| keys.iter().any(|own| own == key)) {
+        if self
+            .entries
+            .in_flight
+            .has_arriving_success(|key| keys.iter().any(|wanted| wanted == key))
+        {
             return true;
         }
         let store = self.entries.store.uncounted();
