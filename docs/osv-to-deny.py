@@ -25,6 +25,8 @@ MAX_ENTRY_BYTES = 400
 MAX_FILE_BYTES = 128 << 20
 # The node refuses a list in which a name has this word.
 WILDCARD_WORD = "zq0star0qz"
+# The node warns of such a name, unless a version follows it.
+NAME_WITH_VERSION = r".*[-_/:]v?\d+\.\d.*"
 
 
 class Ecosystem(NamedTuple):
@@ -35,6 +37,8 @@ class Ecosystem(NamedTuple):
     version: str
 
 
+# RustSec writes the lowest semantic version for OSV's 0.
+FIRST_VERSIONS = {"0", "0.0.0-0"}
 SEMVER = r"v?\d+\.\d+\.\d+(-[\w.-]+)?(\+[\w.-]+)?"
 ECOSYSTEMS = {
     "npm": Ecosystem("npm", r"@[\w.~-]+/(?!\.\.?$)[\w.~-]+|(?![_.]|-$)[\w.~-]+", SEMVER),
@@ -74,7 +78,7 @@ def is_plain(version_range: dict[str, Any]) -> bool:
 
 def covers_all(version_range: dict[str, Any]) -> bool:
     has_end = bounds(version_range, "fixed") or bounds(version_range, "last_affected")
-    return is_plain(version_range) and "0" in bounds(version_range, "introduced") and not has_end
+    return is_plain(version_range) and bool(FIRST_VERSIONS & bounds(version_range, "introduced")) and not has_end
 
 
 def known_versions(version_range: dict[str, Any]) -> tuple[set[str], bool]:
@@ -84,18 +88,28 @@ def known_versions(version_range: dict[str, Any]) -> tuple[set[str], bool]:
     first = bounds(version_range, "introduced")
     last = bounds(version_range, "last_affected")
     fixed = bounds(version_range, "fixed")
-    return (first | last) - fixed - {"0"}, first == last and "0" not in first and not fixed
+    return (first | last) - fixed - FIRST_VERSIONS, first == last and not first & FIRST_VERSIONS and not fixed
+
+
+def is_malware(record: dict[str, Any], affected: dict[str, Any]) -> bool:
+    """Whether a record calls a package malware, and not only vulnerable. Each database says so in its own way."""
+    if record.get("withdrawn"):
+        return False
+    marks = [part.get(key) or {} for part in (record, affected) for key in ("database_specific", "ecosystem_specific")]
+    return record["id"].startswith("MAL-") or any(
+        "CWE-506" in list_at(mark, "cwe_ids") or "malicious" in list_at(mark, "categories") for mark in marks
+    )
 
 
 def entries(ecosystem: Ecosystem, record_id: str, affected: dict[str, Any]) -> Iterator[str]:
     """Yields NAME, or NAME@VERSION for each version, and warns of the rest."""
     name = affected["package"].get("name")
-    if not fits(ecosystem.name, name) or len(name) > MAX_ENTRY_BYTES or WILDCARD_WORD in name.lower():
+    if not fits(ecosystem.name, name) or len(name + "@*") > MAX_ENTRY_BYTES or WILDCARD_WORD in name.lower():
         warn(record_id, name, "left out", "invalid name")
         return
     ranges = list_at(affected, "ranges")
     if any(map(covers_all, ranges)):
-        yield name
+        yield f"{name}@*" if fits(NAME_WITH_VERSION, name) else name
         return
     versions = list(list_at(affected, "versions"))
     for version_range in ranges:
@@ -125,12 +139,11 @@ def read_archive(ecosystem: Ecosystem, path: Path) -> dict[str, str]:
                 if member.file_size > MAX_RECORD_BYTES:
                     raise ValueError("it is too large")
                 record = json.loads(archive.read(member))
-                is_malware = record["id"].startswith("MAL-") and not record.get("withdrawn")
                 record_id = re.sub(r"[^A-Za-z0-9-]", "?", record["id"][:60])
                 for affected in list_at(record, "affected"):
                     if (affected.get("package") or {}).get("ecosystem") == ecosystem.osv_name:
                         has_ecosystem = True
-                        if is_malware:
+                        if is_malware(record, affected):
                             denied.update(dict.fromkeys(entries(ecosystem, record_id, affected), record_id))
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 raise ValueError(f"{member.filename!a} is no record of OSV ({error})") from error

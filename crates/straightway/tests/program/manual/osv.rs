@@ -121,6 +121,30 @@ fn the_versions_and_ranges_of_current_malware_in_the_ecosystem_count() {
 }
 
 #[test]
+fn malware_counts_by_the_mark_of_any_database() {
+    let marked = |name, place, mark: Value| {
+        let mut record = malware("npm", name, range("introduced=0.0.0-0"));
+        record["id"] = json!("GHSA-2222-3333-4444");
+        record.pointer_mut(place).unwrap()["database_specific"] = mark;
+        record
+    };
+    let mut withdrawn = marked("withdrawn", "", json!({ "cwe_ids": ["CWE-506"] }));
+    withdrawn["withdrawn"] = json!("2027-01-01T00:00:00Z");
+    let records = [
+        marked("hijacked", "", json!({ "cwe_ids": ["CWE-912", "CWE-506"] })),
+        marked("lookalike-1.0", "/affected/0", json!({ "categories": ["malicious"] })),
+        marked("slow", "", json!({ "cwe_ids": ["CWE-1333", "CWE-5060"] })),
+        marked(
+            "unsound",
+            "/affected/0",
+            json!({ "categories": ["memory-corruption"], "cwe_ids": null }),
+        ),
+        withdrawn,
+    ];
+    assert_eq!(Conversion::of("npm", &records).entries("npm"), ["hijacked", "lookalike-1.0@*"]);
+}
+
+#[test]
 fn a_record_adds_no_line_no_wildcard_and_nothing_that_the_node_refuses() {
     let long = "1".repeat(400);
     for (kind, ecosystem, name) in [
