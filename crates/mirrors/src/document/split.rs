@@ -1,7 +1,7 @@
 //! [`JsonSplitter`]: splits a streamed JSON object two levels deep, such as a package's page into its versions or files.
 use std::mem::{swap, take};
 
-use super::token::{JsonToken, decode_string};
+use super::token::{JsonToken, decode_string, well_formed};
 
 /// Maximum length of a value in bytes. Longer values are skipped.
 const MAX_VALUE_BYTES: usize = 8 << 20;
@@ -19,6 +19,17 @@ pub(crate) enum JsonPiece<'a> {
     Close { name: &'a str },
 }
 
+impl<'a> JsonPiece<'a> {
+    /// The name of the top-level member to which the piece belongs.
+    pub(crate) fn field(self) -> &'a str {
+        let (Self::Scalar { name, .. }
+        | Self::Open { name, .. }
+        | Self::Item { parent: name, .. }
+        | Self::Close { name }) = self;
+        name
+    }
+}
+
 /// Splits a JSON object into pieces, which do not depend on how the input is split. No piece follows a syntax error.
 #[derive(Debug, Default)]
 pub(crate) struct JsonSplitter {
@@ -30,7 +41,8 @@ pub(crate) struct JsonSplitter {
     token: Option<JsonToken>,
     /// The bytes of `token`, if it began in an earlier chunk.
     buffer: Vec<u8>,
-    has_skipped: bool,
+    /// The top-level members in which a value was skipped.
+    skipped_fields: Vec<String>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +85,12 @@ impl JsonSplitter {
 
     /// Returns whether the input was one whole object, of which no value was skipped.
     pub(crate) fn finish(self) -> bool {
-        self.expected == Expected::End && !self.has_skipped
+        self.finish_with(|_| true)
+    }
+
+    /// Like [`Self::finish`], but a skipped value counts only in a top-level member that `is_needed`.
+    pub(crate) fn finish_with(self, is_needed: fn(&str) -> bool) -> bool {
+        self.expected == Expected::End && !self.skipped_fields.iter().any(|name| is_needed(name))
     }
 
     /// Handles punctuation, or begins a token.
@@ -116,14 +133,17 @@ impl JsonSplitter {
         let is_in_array = self.parent_end == Some(b']');
         let token = (token.len() <= MAX_VALUE_BYTES).then_some(token);
         if !is_in_array && self.expected != Expected::Value {
-            let Some(name) = token.and_then(decode_string) else { return Expected::Nothing };
+            let Some(token) = token else { return Expected::Nothing };
+            let mended = || Some(decode_string(&well_formed(token))?.into_owned().into());
+            let Some(name) = decode_string(token).or_else(mended) else { return Expected::Nothing };
             self.name.clear();
             self.name.push_str(&name);
             return Expected::Colon;
         }
         let name = self.name.as_str();
         match token {
-            None => self.has_skipped = true,
+            None if self.parent_end.is_none() => self.skipped_fields.push(name.to_owned()),
+            None => self.skipped_fields.push(self.parent.clone()),
             Some(value) if self.parent_end.is_none() => on_piece(JsonPiece::Scalar { name, value }),
             Some(value) => {
                 let name = (!is_in_array).then_some(name);

@@ -68,3 +68,56 @@ pub(crate) fn decode_string(string: &[u8]) -> Option<Cow<'_, str>> {
         _ => serde_json::from_slice(string).ok(),
     }
 }
+
+/// Puts U+FFFD in place of each lone surrogate and each invalid byte in `json`. Text that was cut inside a character has them, and clients
+/// read it, but `serde_json` does not.
+pub(crate) fn well_formed(json: &[u8]) -> Cow<'_, [u8]> {
+    const ESCAPE_BYTES: usize = r"\ufffd".len();
+    let mut json = match String::from_utf8_lossy(json) {
+        Cow::Borrowed(_) => Cow::Borrowed(json),
+        Cow::Owned(text) => Cow::Owned(text.into_bytes()),
+    };
+    let code_unit = |json: &[u8], offset: usize| {
+        let digits = json.get(offset..offset + ESCAPE_BYTES)?.strip_prefix(br"\u")?;
+        u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let mut offset = 0;
+    while let Some(distance) = json.get(offset..).and_then(|rest| memchr(b'\\', rest)) {
+        offset += distance;
+        offset += match (code_unit(&json, offset), code_unit(&json, offset + ESCAPE_BYTES)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => 2 * ESCAPE_BYTES,
+            (Some(0xd800..=0xdfff), _) => {
+                json.to_mut()[offset..offset + ESCAPE_BYTES].copy_from_slice(br"\ufffd");
+                ESCAPE_BYTES
+            }
+            _ => 2,
+        };
+    }
+    json
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_string_is_read_as_javascript_would_make_it_well_formed(
+            parts in prop::collection::vec(prop::sample::select(&[r"\ud83d", r"\uDE00", r"\\", "ud83d", r"\u0041"][..]), 0..8),
+        ) {
+            let units = parts.iter().flat_map(|part| match part.strip_prefix(r"\u") {
+                Some(digits) => vec![u16::from_str_radix(digits, 16).unwrap()],
+                None => part.replace(r"\\", r"\").encode_utf16().collect(),
+            });
+            let expected = String::from_utf16_lossy(&units.collect::<Vec<_>>());
+            let json = format!("\"{}\"", parts.concat());
+            let json = well_formed(json.as_bytes());
+            prop_assert_eq!(decode_string(&json), Some(expected.into()));
+        }
+    }
+}

@@ -6,8 +6,11 @@ use super::RecordKind;
 use crate::document::bounded::{MEMBER_BYTES, max_tree_bytes, tree_bytes};
 use crate::document::html::{HtmlScanner, HtmlToken, escape_html};
 use crate::document::split::{JsonPiece, JsonSplitter};
+use crate::document::token::well_formed;
 
 const MAX_EXCERPT_BYTES: usize = 64 << 20;
+/// The memory that the fields which no installer reads may take when parsed. Real pages need less than a tenth.
+const MAX_OPTIONAL_TREE_BYTES: usize = 8 << 20;
 
 /// A version or a file on the page of a package.
 #[derive(Debug)]
@@ -22,13 +25,14 @@ pub struct PageEntry<'a> {
 
 /// How a kind of package finds the entries of its pages.
 #[derive(Debug, Clone, Copy)]
-#[expect(clippy::struct_field_names, reason = "each function finds an entry")]
 pub struct PageSyntax {
     pub(crate) json_entry: fn(JsonPiece<'_>) -> Option<PageEntry<'_>>,
     /// Takes a tag.
     pub(crate) html_entry: TextEntry,
     /// Takes a line. If it is set, a page consists of lines, whatever it begins with.
     pub(crate) line_entry: Option<TextEntry>,
+    /// Whether clients need the top-level field with this name. Any other is left out if it is too wide.
+    pub(crate) is_needed: fn(&str) -> bool,
 }
 
 type TextEntry = fn(&[u8]) -> Option<PageEntry<'_>>;
@@ -36,10 +40,10 @@ type TextEntry = fn(&[u8]) -> Option<PageEntry<'_>>;
 impl PageSyntax {
     /// The syntax of documents that have no entries.
     pub(crate) const NONE: Self =
-        Self { json_entry: |_| None, html_entry: |_| None, line_entry: None };
+        Self { json_entry: |_| None, html_entry: |_| None, line_entry: None, is_needed: |_| true };
 }
 
-/// A page in the format of its source, with all fields of the package, but only with chosen entries.
+/// A page in the format of its source, with the fields of the package, but only with chosen entries.
 #[derive(Debug)]
 pub struct PageExcerpt {
     syntax: PageSyntax,
@@ -51,6 +55,15 @@ pub struct PageExcerpt {
     fields_tree_bytes: usize,
     /// The same for the largest chosen entry. Entries are parsed one at a time.
     entry_tree_bytes: usize,
+    optional_fields: OptionalFields,
+}
+
+/// Holds the fields that are not [needed](PageSyntax::is_needed) to [`MAX_OPTIONAL_TREE_BYTES`], by leaving out each one that does not fit.
+#[derive(Debug, Default)]
+struct OptionalFields {
+    tree_bytes: usize,
+    /// The length of the text, and `tree_bytes`, before the latest field. `None` once that field is left out.
+    before_field: Option<(usize, usize)>,
 }
 
 #[derive(Debug)]
@@ -75,12 +88,21 @@ impl PageExcerpt {
             page_bytes: 0,
             fields_tree_bytes: 0,
             entry_tree_bytes: 0,
+            optional_fields: OptionalFields::default(),
         }
     }
 
     /// Reads the next bytes of the page, and asks `is_chosen` about each entry that they complete.
     pub fn push(&mut self, bytes: &[u8], mut is_chosen: impl FnMut(PageEntry<'_>) -> bool) {
-        let Self { syntax, scanner, text, page_bytes, fields_tree_bytes, entry_tree_bytes } = self;
+        let Self {
+            syntax,
+            scanner,
+            text,
+            page_bytes,
+            fields_tree_bytes,
+            entry_tree_bytes,
+            optional_fields,
+        } = self;
         *page_bytes += bytes.len();
         if scanner.is_none() {
             *scanner = bytes.trim_ascii_start().first().map(|first| match first {
@@ -97,6 +119,9 @@ impl PageExcerpt {
                     Some(false) => return,
                     Some(true) => {
                         *entry_tree_bytes = piece_tree_bytes(piece).max(*entry_tree_bytes);
+                    }
+                    None if !(syntax.is_needed)(piece.field()) => {
+                        return optional_fields.append(text, piece);
                     }
                     None => *fields_tree_bytes += piece_tree_bytes(piece),
                 }
@@ -138,12 +163,30 @@ impl PageExcerpt {
         }
         if let Some(Scanner::Json(splitter)) = self.scanner {
             let tree_bytes = self.fields_tree_bytes + self.entry_tree_bytes;
-            if !splitter.finish() || tree_bytes > max_tree_bytes(self.page_bytes) {
+            if !splitter.finish_with(self.syntax.is_needed)
+                || tree_bytes > max_tree_bytes(self.page_bytes)
+            {
                 return None;
             }
             self.text.push(b'}');
         }
         (self.text.len() <= MAX_EXCERPT_BYTES).then_some(self.text)
+    }
+}
+
+impl OptionalFields {
+    fn append(&mut self, text: &mut Vec<u8>, piece: JsonPiece<'_>) {
+        if matches!(piece, JsonPiece::Scalar { .. } | JsonPiece::Open { .. }) {
+            self.before_field = Some((text.len(), self.tree_bytes));
+        }
+        let Some((text_len, tree_bytes)) = self.before_field else { return };
+        self.tree_bytes += piece_tree_bytes(piece);
+        if self.tree_bytes <= MAX_OPTIONAL_TREE_BYTES {
+            append_piece(text, piece);
+        } else {
+            text.truncate(text_len);
+            *self = Self { tree_bytes, before_field: None };
+        }
     }
 }
 
@@ -155,7 +198,7 @@ fn append_json(text: &mut Vec<u8>, name: Option<&str>, value: &[u8]) {
     if let Some(name) = name {
         text.extend_from_slice(format!("{}:", json!(name)).as_bytes());
     }
-    text.extend_from_slice(value);
+    text.extend_from_slice(&well_formed(value));
 }
 
 fn append_piece(text: &mut Vec<u8>, piece: JsonPiece<'_>) {

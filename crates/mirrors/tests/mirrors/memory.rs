@@ -118,6 +118,17 @@ fn npm_documents_are_bounded() {
 }
 
 #[test]
+fn a_wide_field_that_no_installer_reads_is_left_out_in_little_memory() {
+    let top_level = repeated(6 * MIB, |number| format!(r#""{number:x}":1"#));
+    let values = dense_values(6 * MIB).map(|value| format!(r#""x":{value}"#));
+    for fields in values.iter().chain([&top_level]) {
+        let text = format!(r#"{{{fields},"versions":{{"1":{{{VERSION}}}}}}}"#);
+        let peak = peak_bytes(|| assert!(rewritten(Npm, text.as_bytes()).is_some()));
+        assert!(peak < 32 * MIB as u64, "{} MiB for {}", peak >> 20, &fields[..20]);
+    }
+}
+
+#[test]
 fn python_pages_are_bounded() {
     let shapes = [r#"{"files":[],"versions":%}"#, r#"{"files":[{"url":"/a-1.zip","hashes":%}]}"#];
     assert_bounded(3 * MIB, &shapes, |text| {

@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use self::entry::version_entry;
 use super::paths::{is_abbreviated, version_sort_key};
 use super::preset::Npm;
+use super::table::is_needed_field;
 use crate::digest::Algorithm;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 use crate::path::{file_name, percent_decode};
@@ -227,7 +228,7 @@ impl KindRules for NpmRules {
     }
 
     fn page_syntax(&self) -> PageSyntax {
-        PageSyntax { json_entry: version_entry, ..PageSyntax::NONE }
+        PageSyntax { json_entry: version_entry, is_needed: is_needed_field, ..PageSyntax::NONE }
     }
 }
 

@@ -57,9 +57,24 @@ pub(super) fn document_reader(package: String) -> IndexReader {
     let mut scanner = DocumentScanner { package, ..DocumentScanner::default() };
     let reader = IndexReader::new(Box::new(move |chunk, table| match chunk {
         Some(chunk) => splitter.push(chunk, |piece| scanner.add(piece, table)),
-        None => take(&mut scanner).finish(take(&mut splitter).finish(), table),
+        None => take(&mut scanner).finish(take(&mut splitter).finish_with(is_needed_field), table),
     }));
     reader.with_digests(parse_hash)
+}
+
+/// Whether installers read the top-level field `name` of a package's document, or the node does.
+pub(super) fn is_needed_field(name: &str) -> bool {
+    matches!(
+        name,
+        "dist"
+            | "dist-tags"
+            | "modified"
+            | "name"
+            | "policyRestrictions"
+            | "time"
+            | "version"
+            | "versions"
+    )
 }
 
 /// Creates a search for the file named `tarball`. In the document of its own version, only the top `dist` counts,

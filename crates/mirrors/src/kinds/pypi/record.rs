@@ -204,7 +204,13 @@ impl KindRules for PypiRules {
     }
 
     fn page_syntax(&self) -> PageSyntax {
-        PageSyntax { json_entry, html_entry, line_entry: None }
+        let is_needed = |name: &str| {
+            matches!(
+                name,
+                "alternate-locations" | "files" | "meta" | "name" | "project-status" | "versions"
+            )
+        };
+        PageSyntax { json_entry, html_entry, line_entry: None, is_needed }
     }
 }
 
