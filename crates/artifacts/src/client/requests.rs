@@ -7,7 +7,7 @@ use http::header::{
     USER_AGENT, WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use straightway_caching::{CACHE_STATUS, Timestamp, resolve_reference};
 use straightway_mirrors::Preset;
 use straightway_mirrors::lock::IndexLocation;
@@ -430,6 +430,13 @@ async fn error_from_reply(
     reply: NodeReply,
 ) -> WarmError {
     let status = reply.status();
+    // No login would help against a mirror's rules, and each kind has another format for their reason in the body.
+    if let Some(reason) = header_str(reply.headers(), "straightway-refusal")
+        && status == StatusCode::FORBIDDEN
+    {
+        let detail = percent_decode_str(reason).decode_utf8_lossy().into_owned();
+        return WarmError::Refused { path: display_path(path), status, detail, retry_after: None };
+    }
     let retry_after = retry_after(status, reply.headers(), now());
     let login_advice = login_advice(reply.headers(), has_login, node.has_node_token());
     // The node gives a 429 without a message the text for an outage, but no code.

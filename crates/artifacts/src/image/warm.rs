@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 
 use data_encoding::HEXLOWER;
+use http::StatusCode;
 use serde::de::IgnoredAny;
 use straightway_mirrors::record::image::{SIGNATURE_ENDINGS, referrers_tag};
 use straightway_mirrors::{ArtifactName, ImageManifest, Sha256};
@@ -183,8 +184,12 @@ async fn fetch_top_manifest(
         Err(error) if error.is_absent() && !name.repository.contains('/') => {
             name.repository.insert_str(0, "library/");
             let result = lister.fetch_document(lister.build_get(path(&name.repository))).await;
-            result
-                .map_err(|second_error| if second_error.is_absent() { error } else { second_error })
+            result.map_err(|second_error| match second_error {
+                // This may be a rule's refusal, whose reason the user needs.
+                WarmError::Refused { status: StatusCode::FORBIDDEN, .. } => second_error,
+                _ if second_error.is_absent() => error,
+                _ => second_error,
+            })
         }
         result => result,
     }
