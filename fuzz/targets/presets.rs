@@ -194,6 +194,10 @@ fuzz_target!(|data: &[u8]| {
         );
         preset.locate_at_origin(path, query, ORIGINS[1]);
         preset.ties(path);
+        for subject in preset.other_subjects(&preset.locate(path, query, ORIGINS[1])) {
+            preset.other_names(&subject.repository);
+        }
+        preset.version_keys(path);
         preset.changed_by(path);
         preset.with_login(document, true);
         if let Some(digest) = preset.promised_digest(&headers) {

@@ -26,3 +26,11 @@ pub(crate) fn is_valid_name(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
+
+/// How many folders of an origin may lie above a repository. The deepest known layouts have five.
+pub(crate) const MAX_FOLDERS: usize = 8;
+
+/// Returns what remains of `name` without its first part, without its first two parts, and so on, up to [`MAX_FOLDERS`].
+pub(crate) fn below_folders(name: &str, separator: char) -> impl Iterator<Item = &str> {
+    name.match_indices(separator).take(MAX_FOLDERS).map(|(end, _)| &name[end + 1..])
+}

@@ -207,6 +207,24 @@ pub trait Preset: fmt::Debug + Sync {
         Vec::new()
     }
 
+    /// Returns what a request may bring besides its [subject](Self::subject), such as a file of a repository that lies below a folder of the
+    /// origin. Only denials count these.
+    fn other_subjects(&self, _location: &UpstreamLocation) -> Vec<RequestedArtifact> {
+        Vec::new()
+    }
+
+    /// Returns the further names by which a denial may know `repository`: without each folder of the origin that it may begin with, and in
+    /// the spellings that the service takes for the same.
+    fn other_names(&self, _repository: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whether `path` brings whichever version the service has last chosen for it, which only the response can tell. Its
+    /// [versioned](Self::versioned_path) or [lasting](Self::lasting_path) path names that version.
+    fn is_floating(&self, _path: &str) -> bool {
+        false
+    }
+
     /// Whether the path is a service-wide endpoint that serves no repository files, such as login, search or an index. Only meaningful if
     /// [subject](Self::subject) finds no model, image or package in the path.
     fn is_of_service(&self, _path: &str) -> bool {

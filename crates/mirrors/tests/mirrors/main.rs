@@ -25,3 +25,4 @@ mod rewriter;
 #[allow(dead_code, reason = "the unit tests of the kinds share it")]
 mod table;
 mod ties;
+mod version_rules;

@@ -52,11 +52,18 @@ impl NameRules {
         name: &'a str,
         is_at_origin: bool,
     ) -> PackageRules<'a> {
-        let candidate = Candidate::new(preset, name, is_at_origin);
+        let other_names = preset.other_names(name);
+        let names = [name].into_iter().chain(other_names.iter().map(String::as_str));
+        let candidates: Vec<_> = names.map(|it| Candidate::new(preset, it, is_at_origin)).collect();
         // In reverse, so that the first rule for a version is the one that is named.
-        let denied = self.deny.iter().rev().filter(|rule| rule.denies(&candidate));
-        let lines = self.deny_list.iter().flat_map(|list| list.lines_of(&candidate));
-        let excepted = self.except.iter().filter(|rule| rule.matches(&candidate));
+        let denied =
+            self.deny.iter().rev().filter(|rule| candidates.iter().any(|it| rule.denies(it)));
+        let lines = self
+            .deny_list
+            .iter()
+            .flat_map(|list| candidates.iter().flat_map(|it| list.lines_of(it)));
+        // An exception for `acme/*` must not spare `evil/acme/app`, so it counts only for the whole name.
+        let excepted = self.except.iter().filter(|rule| rule.matches(&candidates[0]));
         PackageRules {
             all: self,
             preset,
@@ -77,9 +84,17 @@ impl PackageRules<'_> {
     /// Returns the message for a path that may bring any version of the package, unless all of them are allowed.
     pub(crate) fn refusal_of_unknown_version(&self) -> Option<String> {
         let is_free = self.denied.is_empty() && self.excepted.contains(&None);
+        if is_free || !self.may_refuse() {
+            return None;
+        }
         let name = sanitize_name(self.name);
-        (self.may_refuse() && !is_free).then(|| format!(
-            "this mirror has rules for the versions of {name}, and this path shows no version; use the usual path, or list {name} in except"
+        let exception = if self.denied.is_empty() {
+            format!(", or list {name} in except")
+        } else {
+            String::new()
+        };
+        Some(format!(
+            "this mirror has rules for the versions of {name}, and cannot apply them to this path; use the usual path of a version, with a route for each folder of the origin{exception}"
         ))
     }
 
@@ -95,8 +110,10 @@ impl PackageRules<'_> {
         let keys = release.version.map(|it| self.preset.version_keys(it)).unwrap_or_default();
         let scopes = || [None].into_iter().chain(keys.iter().map(|key| Some(&**key)));
         let refuse = |has_version: bool, rest: String, end| {
-            let version = release.version.filter(|_| has_version).map(|it| format!("@{it}"));
-            let name = sanitize_name(&format!("{}{}", self.name, version.unwrap_or_default()));
+            let name = match release.version {
+                Some(version) if has_version => sanitize_name(&format!("{}@{version}", self.name)),
+                _ => sanitize_name(self.name),
+            };
             Err(Refusal { message: format!("this mirror does not serve {name}{rest}"), end })
         };
         if let Some((scope, rule)) = scopes().find_map(|scope| self.denied.get_key_value(&scope)) {
@@ -223,6 +240,8 @@ mod tests {
             ("maven", "org.a:b:1.0", "org.a:b", "1.0", "1.0.1"),
             ("maven", "maven:maven:b:1.0", "maven:b", "1.0", "1.0.1"),
             ("conda", "a=1.0", "channel/a", "1.0", "1.0.1"),
+            ("apt", "a@2.0", "a", "2.0-1+deb12u1", "2.0.1-1"),
+            ("github", "a/b@refs/tags/v1.0", "a/b", "v1.0", "v1.0.1"),
             ("apt", "a=1:2.0-1", "a", "2.0-1", "2.0-1+deb12u1"),
             ("github", "a/b@v1.0", "a/b", "v1.0", "v1.0.1"),
         ] {
@@ -301,6 +320,24 @@ mod tests {
                 message.contains(expected) && message.is_empty() == expected.is_empty(),
                 "{name} {version:?} {date:?}: {message}"
             );
+        }
+    }
+
+    #[test]
+    fn an_exception_spares_no_name_that_only_ends_like_it() {
+        for (kind, name, exception) in [
+            ("docker", "evil/acme/app", "acme/*"),
+            ("maven", "io.evil.com.acme:app", "com.acme:*"),
+            ("go", "git.example/evil/acme.example/app", "acme.example/*"),
+            ("crates", "acme_evil", "acme-*"),
+        ] {
+            let deny_list = Some(Arc::new(list(kind, name).unwrap()));
+            let rules = NameRules {
+                deny_list,
+                except: patterns(kind, &[exception]),
+                ..NameRules::default()
+            };
+            assert!(message(&rules, kind, name, Release::default()).contains("lists it"), "{name}");
         }
     }
 

@@ -72,6 +72,7 @@ use neighbours::Neighbours;
 pub use owners::{KeyRoute, KeyRouteResolver, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
+pub(crate) use refusals::{FloatingVerdict, PRESENT_NAME_HEADER};
 pub use settings::{
     BucketKey, BucketSettings, FailoverPolicy, FieldChanges, HostHeader, MirrorSettings,
     OriginAddress, QueryRule, RouteSettings,

@@ -1,5 +1,5 @@
 //! [`NamePattern`]: one entry of a mirror's rules, such as `@acme/*` or `left-pad@1.3.1`.
-use straightway_mirrors::{ArtifactName, Origin, Preset};
+use straightway_mirrors::{ArtifactName, Family, Origin, Preset};
 
 use super::pattern::PathPattern;
 
@@ -70,17 +70,20 @@ impl NamePattern {
         })
     }
 
-    /// Like [`Self::new`], but a package may have a version, as `NAME@VERSION` or in the notation of its package manager.
+    /// Like [`Self::new`], but a package may have a version, as `NAME@VERSION` or in the notation of its package manager, and an image a
+    /// digest.
     pub(super) fn with_version(
         preset: &dyn Preset,
         origin: Origin<'_>,
         input: &str,
     ) -> Result<Self, String> {
-        // A tag is only one of the ways to an image or a model, so a rule for it would not hold.
-        if !preset.family().is_package() {
-            return Self::new(preset, origin, input);
-        }
         let input = input.trim();
+        match preset.family() {
+            // A file of a model belongs to many commits, so a rule for one would not hold.
+            Family::Hub => return Self::new(preset, origin, input),
+            Family::Image => return Self::with_digest(preset, origin, input),
+            Family::Package(_) => {}
+        }
         let text = without_kind(preset, input);
         let (name, version) = match preset.split_name(text) {
             (name, Some(version)) => (name, version),
@@ -100,6 +103,24 @@ impl NamePattern {
         let name = &input[..input.len() - text.len() + name.len()];
         let pattern = Self::new(preset, origin, name).map_err(|_| invalid())?;
         Ok(Self { original_text: input.to_owned(), version, ..pattern })
+    }
+
+    /// Parses `NAME` or `NAME@DIGEST` of an image. A tag is only one of the ways to an image, so it counts for nothing.
+    fn with_digest(preset: &dyn Preset, origin: Origin<'_>, input: &str) -> Result<Self, String> {
+        let invalid = || {
+            format!(
+                "{input:?} is no image of a {} mirror; write a name without a version, with * for any text, or NAME@sha256:HEX with the whole digest that stat prints for a tag",
+                preset.about().name
+            )
+        };
+        let Some((tagged_name, digest)) = input.split_once('@') else {
+            return Self::new(preset, origin, input).map_err(|_| invalid());
+        };
+        let version = preset.version_keys(digest).into_iter().next().ok_or_else(invalid)?;
+        let pattern = Self::new(preset, origin, tagged_name)
+            .or_else(|_| Self::new(preset, origin, preset.split_name(tagged_name).0))
+            .map_err(|_| invalid())?;
+        Ok(Self { original_text: input.to_owned(), version: Some(version), ..pattern })
     }
 
     /// Whether comparing [`Self::name`] with each of [`Candidate::names`] decides [`Self::denies`].

@@ -12,13 +12,21 @@ impl NameRules {
         preset: &dyn Preset,
         place: &UpstreamLocation,
     ) -> Option<String> {
-        let trimmed = without_slash(place);
-        let version =
-            [place].into_iter().chain(&trimmed).find_map(|place| preset.subject(place)?.version);
-        let release = Release { version: version.as_deref(), ..Release::default() };
-        possible_names(preset, place).find_map(|name| {
+        possible_releases(preset, place).find_map(|(name, version)| {
+            let release = Release { version: version.as_deref(), ..Release::default() };
             let verdict = self.of_package(preset, &name, place.host.is_none()).judge(release, 0);
             Some(verdict.err()?.message)
+        })
+    }
+
+    /// Returns an error message unless `place` may bring any version of the repositories that it may belong to.
+    pub(super) fn refusal_of_unknown_version(
+        &self,
+        preset: &dyn Preset,
+        place: &UpstreamLocation,
+    ) -> Option<String> {
+        possible_releases(preset, place).find_map(|(name, _)| {
+            self.of_package(preset, &name, place.host.is_none()).refusal_of_unknown_version()
         })
     }
 
@@ -58,6 +66,19 @@ impl NameRules {
             sanitize_name(&name)
         ))
     }
+}
+
+/// Returns each repository and version that `place` may bring.
+fn possible_releases(
+    preset: &dyn Preset,
+    place: &UpstreamLocation,
+) -> impl Iterator<Item = (String, Option<String>)> + use<> {
+    let trimmed = without_slash(place);
+    let version_at = |place| preset.subject(place)?.version;
+    let version = [place].into_iter().chain(&trimmed).find_map(version_at);
+    let others = preset.other_subjects(trimmed.as_ref().unwrap_or(place)).into_iter();
+    let named = possible_names(preset, place).map(move |name| (name, version.clone()));
+    named.chain(others.map(|subject| (subject.repository, subject.version)))
 }
 
 /// Returns each repository that a service could take `place` to belong to.

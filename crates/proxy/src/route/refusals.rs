@@ -1,16 +1,30 @@
-//! Applies a mirror's [`NameRules`](super::NameRules) to every repository that a request could refer to.
+//! Applies a mirror's [`NameRules`] to every repository that a request could refer to.
 use http::uri::PathAndQuery;
-use http::{Method, Uri};
+use http::{HeaderMap, HeaderName, Method, Uri};
 use straightway_mirrors::package::UploadReader;
-use straightway_mirrors::{Origin, PackageKind, Preset, StorageForm, UpstreamLocation};
+use straightway_mirrors::{Digest, Origin, PackageKind, Preset, StorageForm, UpstreamLocation};
 
 use super::aliases::normalize_host;
 use super::deny_list::DenyList;
 use super::judge::{PackageRules, Release};
 use super::name_pattern::NamePattern;
+use super::name_rules::NameRules;
 use super::place_rules::possible_names;
 use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
 use super::{MirrorRouting, Route, reading, spelling};
+
+/// The repository to which the service has redirected the requested one.
+pub(crate) const PRESENT_NAME_HEADER: HeaderName =
+    HeaderName::from_static("straightway-repository");
+
+/// What the denials say of the version that a floating path has brought. Each message is for the client.
+#[derive(Debug)]
+pub(crate) enum FloatingVerdict {
+    Allowed,
+    Denied(String),
+    /// Some version is denied, and the response does not say which one it has.
+    Unknown(String),
+}
 
 impl RouteSettings {
     /// Parses a repository pattern from the setting `allow` or `own_names`.
@@ -66,10 +80,13 @@ impl Route {
         Some(mirror.rules.as_ref()?.of_package(mirror.preset, repository, true))
     }
 
+    pub(crate) fn rules(&self) -> Option<&NameRules> {
+        self.settings.mirror.as_ref()?.rules.as_ref()
+    }
+
     /// Whether the route has `deny` or `deny_file`.
     pub(crate) fn has_denials(&self) -> bool {
-        let rules = self.settings.mirror.as_ref().and_then(|mirror| mirror.rules.as_ref());
-        rules.is_some_and(|rules| rules.deny_list.is_some() || !rules.deny.is_empty())
+        self.rules().is_some_and(|rules| rules.deny_list.is_some() || !rules.deny.is_empty())
     }
 
     /// Whether the route may have to take versions off its pages, or refuse them by their dates.
@@ -82,24 +99,70 @@ impl Route {
 
     /// Returns an error message if the read of `target`, which would go to the service unchanged, could bring a refused version.
     pub(crate) fn refusal_of_unjudged(&self, target: &PathAndQuery) -> Option<String> {
-        let preset = self.preset().filter(|_| self.filters_versions())?;
+        if !self.filters_versions() {
+            return None;
+        }
+        let (preset, rules) = self.preset().zip(self.rules())?;
         let path = spelling::path(target.path().strip_prefix(&self.settings.path)?);
         // npm reads a document again before it changes it, and must get all versions.
         let is_document = preset
             .classify(&path, "")
             .is_some_and(|it| matches!(it.form, StorageForm::Document(_)));
-        let is_setting = path.strip_prefix("-/package/").is_some_and(|rest| !rest.contains("/-/"));
-        if (is_document || is_setting) && spelling::has_no_dot_segments(&path) {
+        let is_harmless = is_document
+            || path.strip_prefix("-/package/").is_some_and(|rest| !rest.contains("/-/"));
+        let place = UpstreamLocation { host: None, path: path.to_string(), query: None };
+        let is_judged = rules.min_age.is_none()
+            && preset.subject(&place).is_some_and(|it| it.version.is_some());
+        if (is_harmless || is_judged) && spelling::has_no_dot_segments(&path) {
             return None;
         }
-        let names = self.repositories_in(&Method::GET, target);
-        names.iter().find_map(|name| self.rules_of(name)?.refusal_of_unknown_version())
+        let mut places = [false, true]
+            .into_iter()
+            .flat_map(|is_forwarded| self.possible_places(target, is_forwarded));
+        places.find_map(|place| rules.refusal_of_unknown_version(preset, &place))
+    }
+
+    /// Judges the version that a response with `headers` brings for `target`, if that [floats](Preset::is_floating). `digest` is that of
+    /// the body, if the caller has computed it.
+    pub(crate) fn judge_floating(
+        &self,
+        target: &PathAndQuery,
+        headers: &HeaderMap,
+        digest: Option<&Digest>,
+    ) -> FloatingVerdict {
+        if !self.has_denials() {
+            return FloatingVerdict::Allowed;
+        }
+        let judge_place = |place: UpstreamLocation| {
+            let (preset, rules) = self.preset().zip(self.rules())?;
+            if !preset.is_floating(&place.path) {
+                return None;
+            }
+            let digest = preset.promised_digest(headers).or_else(|| digest.cloned());
+            let lasting_path = digest.and_then(|digest| preset.lasting_path(&place.path, &digest));
+            let Some(path) = lasting_path.or_else(|| preset.versioned_path(&place.path, headers))
+            else {
+                return rules
+                    .refusal_of_unknown_version(preset, &place)
+                    .map(FloatingVerdict::Unknown);
+            };
+            let exact = UpstreamLocation { path, ..place };
+            let under_present_name = || {
+                let name = headers.get(PRESENT_NAME_HEADER)?.to_str().ok()?;
+                self.denial(name, preset.subject(&exact)?.version.as_deref())
+            };
+            rules
+                .deny_rule_error(preset, &exact)
+                .or_else(under_present_name)
+                .map(FloatingVerdict::Denied)
+        };
+        let mut places = self.possible_places(target, false).into_iter();
+        places.find_map(judge_place).unwrap_or(FloatingVerdict::Allowed)
     }
 
     /// Whether the route has the setting `own_names`.
     pub fn has_own_names(&self) -> bool {
-        let rules = self.settings.mirror.as_ref().and_then(|mirror| mirror.rules.as_ref());
-        rules.is_some_and(|rules| !rules.own.is_empty())
+        self.rules().is_some_and(|rules| !rules.own.is_empty())
     }
 
     /// Whether `own_names` covers this model, image or package, in any case.

@@ -6,13 +6,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 
 use super::OriginBody;
-use crate::route::Route;
+use crate::route::{PRESENT_NAME_HEADER, Route};
 
 /// The percent-encoded message of a refusal.
 pub(crate) const REFUSAL_HEADER: HeaderName = HeaderName::from_static("straightway-refusal");
-/// The repository to which the service has redirected the requested one.
-pub(crate) const PRESENT_NAME_HEADER: HeaderName =
-    HeaderName::from_static("straightway-repository");
 /// The status of this node's own denial until it leaves for the client. The cache would take a 403 for the service's word, and so remove
 /// stored entries, but serve kept ones.
 pub(crate) const DENIAL_STATUS: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;

@@ -6,7 +6,9 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest, is_hex};
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::locks::reader::LockReader;
-use crate::preset::{Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation};
+use crate::preset::{
+    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, plain_version,
+};
 use crate::record::RecordKind;
 use crate::releases::{
     IndexEntry, IndexReader, NewRow, RowScanner, Search, scan_file_prefix, scan_lines, text_of,
@@ -92,7 +94,10 @@ impl Preset for Apt {
     fn version_keys(&self, version: &str) -> Vec<String> {
         // A file's name has no epoch.
         let version = version.split_once(':').map_or(version, |(_, rest)| rest);
-        crate::preset::plain_version(version).into_iter().collect()
+        let exact = plain_version(version).map(|version| version::normalize(&version));
+        // An advisory names the upstream version, and means all its revisions.
+        let upstream = exact.as_ref().and_then(|it| Some(it.rsplit_once('-')?.0.to_owned()));
+        exact.into_iter().chain(upstream).collect()
     }
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {

@@ -7,6 +7,22 @@ pub(super) fn compare(left: &str, right: &str) -> Ordering {
         .fold(Ordering::Equal, |order, (left, right)| order.then_with(|| compare_part(left, right)))
 }
 
+/// Returns the one spelling of all versions without an epoch that dpkg takes for equal to `version`.
+pub(super) fn normalize(mut version: &str) -> String {
+    let mut text = String::new();
+    while !version.is_empty() {
+        text += take_until(&mut version, |character| character.is_ascii_digit());
+        if !version.is_empty() {
+            let (_, digits) = take_number(&mut version);
+            text += if digits.is_empty() { "0" } else { digits };
+        }
+    }
+    match text.strip_suffix("-0") {
+        Some(upstream) if !upstream.contains('-') => upstream.to_owned(),
+        _ => text,
+    }
+}
+
 /// Returns the epoch, the upstream version and the revision. An absent part is empty, which equals 0.
 fn split(version: &str) -> [&str; 3] {
     let (epoch, rest) = version.split_once(':').unwrap_or(("", version));

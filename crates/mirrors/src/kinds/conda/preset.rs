@@ -5,9 +5,11 @@ use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::document::RepodataFormat;
 use crate::kind::RecordKind;
-use crate::path::{file_name, parent, percent_decode};
+use crate::path::{below_folders, file_name, parent, percent_decode};
 use crate::preset::locks::reader::LockReader;
-use crate::preset::{Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation};
+use crate::preset::{
+    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, plain_version,
+};
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
 use crate::ties::IndexRelations;
@@ -143,6 +145,14 @@ impl Preset for Conda {
             [channel, &[package]].concat().join("/").to_ascii_lowercase(),
         );
         Some(subject.with_version(version).with_file(format!("{platform}/{file}")))
+    }
+
+    fn other_names(&self, repository: &str) -> Vec<String> {
+        below_folders(repository, '/').map(str::to_owned).collect()
+    }
+
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        Vec::from_iter(plain_version(version).map(|version| super::version::normalize(&version)))
     }
 
     fn short_name<'a>(&self, repository: &'a str) -> Option<&'a str> {

@@ -32,6 +32,37 @@ pub(super) fn order(versions: &[&str]) -> Vec<usize> {
     parsed.into_iter().map(|(position, _)| position).collect()
 }
 
+/// Returns the one spelling of all versions that conda takes for equal to `text`.
+pub(super) fn normalize(text: &str) -> String {
+    let Version { components, local, .. } = Version::parse(text);
+    let (epoch, release) = components.split_at(1);
+    let epoch = match &*spell(epoch) {
+        "0" => String::new(),
+        epoch => format!("{epoch}!"),
+    };
+    match &*spell(&local) {
+        "0" => epoch + &spell(release),
+        local => format!("{epoch}{}+{local}", spell(release)),
+    }
+}
+
+/// Writes `components` without the zeros at their end.
+fn spell(components: &[Component]) -> String {
+    let spell_run = |run: &Run| match run {
+        Run::Dev => "dev".to_owned(),
+        Run::Letters(letters) => letters.clone(),
+        Run::Number(number) => number.to_string(),
+        Run::Post => "post".to_owned(),
+    };
+    let mut words = Vec::new();
+    for runs in components {
+        let last = runs.iter().rposition(|run| *run != Run::Number(0)).unwrap_or(0);
+        words.push(runs.iter().take(last + 1).map(spell_run).collect::<String>());
+    }
+    words.truncate(words.iter().rposition(|word| word != "0").unwrap_or(0) + 1);
+    words.join(".")
+}
+
 impl Version {
     fn parse(text: &str) -> Self {
         let text = text.to_ascii_lowercase();

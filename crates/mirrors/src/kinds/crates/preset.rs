@@ -132,9 +132,12 @@ impl Preset for Crates {
     }
 
     fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
-        // Registries treat `-` and `_` in a crate name as equal, so access rules must check both spellings.
-        let name = self.subject(location).map(|subject| subject.repository);
-        name.into_iter().flat_map(|name| [name.replace('_', "-"), name.replace('-', "_")]).collect()
+        self.subject(location).map(|it| self.other_names(&it.repository)).unwrap_or_default()
+    }
+
+    // Registries take `-` and `_` in a name for the same.
+    fn other_names(&self, repository: &str) -> Vec<String> {
+        vec![repository.replace('_', "-"), repository.replace('-', "_")]
     }
 
     fn is_of_service(&self, path: &str) -> bool {

@@ -1,4 +1,5 @@
 //! GitHub: the assets and source archives of releases.
+mod addresses;
 mod latest;
 mod lock;
 mod paths;

@@ -1,6 +1,7 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
 use http::HeaderMap;
 
+use super::addresses::tagged_sources;
 use super::latest::{ASSET_FOLDER, LATEST, LATEST_FOLDER, Releases};
 use super::lock;
 use super::paths::{classify, repository_named, subject_at};
@@ -9,7 +10,7 @@ use crate::path::percent_decode;
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
-    order_by_key, semantic_rank,
+    order_by_key, plain_version, semantic_rank,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::{RecordKind, is_safe_path};
@@ -83,6 +84,20 @@ impl Preset for GitHub {
 
     fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         subject_at(&location.path)
+    }
+
+    fn other_subjects(&self, location: &UpstreamLocation) -> Vec<RequestedArtifact> {
+        tagged_sources(location)
+    }
+
+    fn is_floating(&self, path: &str) -> bool {
+        path.contains(LATEST_FOLDER)
+    }
+
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        let version = version.strip_prefix("refs/tags/").unwrap_or(version);
+        // A repository with several packages has tags such as `@scope/name@1.0`. No tag has a tilde.
+        Vec::from_iter(plain_version(&version.trim_start_matches('@').replace('@', "~")))
     }
 
     fn repository_named(&self, input: &str) -> Option<String> {

@@ -16,6 +16,11 @@ pub(super) fn file_name(version: &str, extension: &str) -> String {
     format!("{}.{extension}", escape(version))
 }
 
+/// Whether `name` begins as that of every module in a proxy does.
+pub(super) fn begins_with_host(name: &str) -> bool {
+    name.split('/').next().is_some_and(|host| host.contains('.'))
+}
+
 /// Tells the files of a version apart.
 pub(super) fn extension_of(file: &str) -> &str {
     file.rsplit('.').next().unwrap_or_default()

@@ -1,11 +1,11 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
 use super::checksum_database::{self, is_database_path};
 use super::lock;
-use super::paths::{extension_of, unescape};
+use super::paths::{begins_with_host, extension_of, unescape};
 use super::versions::{is_canonical, rank};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::kind::RecordKind;
-use crate::path::percent_decode;
+use crate::path::{below_folders, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, order_by_key,
@@ -88,6 +88,13 @@ impl Preset for Go {
         let subject = subject.with_version(version);
         // The name stays escaped, because a record finds a file by appending its name to the folder.
         Some(if is_file { subject.with_file(name) } else { subject })
+    }
+
+    fn other_names(&self, repository: &str) -> Vec<String> {
+        below_folders(repository, '/')
+            .filter(|it| begins_with_host(it))
+            .map(str::to_owned)
+            .collect()
     }
 
     fn alternatives(&self, path: &str, is_offline: bool) -> Vec<String> {

@@ -12,7 +12,7 @@ use super::xet::{HIDE_XET, XET_FOLDER};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
 use crate::lfs::LfsObject;
-use crate::path::{is_valid_name, percent_decode};
+use crate::path::{below_folders, is_valid_name, percent_decode};
 use crate::preset::{
     Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
     no_store_response,
@@ -194,6 +194,14 @@ impl Preset for HuggingFace {
             }
             _ => subject,
         })
+    }
+
+    fn other_subjects(&self, location: &UpstreamLocation) -> Vec<RequestedArtifact> {
+        // A path that shows no version as it stands may begin with folders of the origin.
+        let paths = [&*location.path].into_iter().chain(below_folders(&location.path, '/'));
+        let mut subjects =
+            paths.filter_map(|path| self.subject(&UpstreamLocation::from_path(path, None)));
+        Vec::from_iter(subjects.find(|subject| subject.version.is_some()))
     }
 
     fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {

@@ -1,9 +1,14 @@
 //! The layout of a repository: `GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`, with checksum files beside each file.
 use crate::checksum::ChecksumAlgorithm;
-use crate::path::percent_decode;
+use crate::path::{below_folders, percent_decode};
 
 /// The name of the list of an artifact's versions.
 pub(super) const METADATA: &str = "maven-metadata.xml";
+
+/// The top-level domains that begin most groups, and that are rare in the middle of one.
+const COMMON_DOMAINS: [&str; 4] = ["com", "io", "net", "org"];
+/// The others that begin groups, besides those of countries.
+const OTHER_DOMAINS: [&str; 6] = ["app", "biz", "dev", "edu", "gov", "info"];
 
 /// Splits the path of a checksum file into the path of the file that it describes, and its algorithm.
 pub(super) fn split_checksum(path: &str) -> Option<(&str, ChecksumAlgorithm)> {
@@ -51,4 +56,19 @@ pub(super) fn coordinates(folder: &str) -> Option<String> {
     }
     let (group, artifact) = folder.rsplit_once('/')?;
     Some(format!("{}:{artifact}", group.replace('/', ".")))
+}
+
+/// Returns the coordinates that remain of `name` if its group begins with folders of the origin, as `repository.central.org.acme:app` does.
+///
+/// A path does not show where its group begins. If it begins with a top-level domain, that is most likely the group, so `com.acme:app` is
+/// not taken for `acme:app`.
+pub(super) fn names_below_folders(name: &str) -> Vec<String> {
+    let first_word = |group| str::split_once(group, '.').map_or("", |(word, _)| word);
+    let Some((group, artifact)) = name.split_once(':') else { return Vec::new() };
+    let word = first_word(group);
+    let is_country = word.len() == 2 && word.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let is_domain = is_country || COMMON_DOMAINS.contains(&word) || OTHER_DOMAINS.contains(&word);
+    let groups = below_folders(group, '.')
+        .filter(|rest| !is_domain || COMMON_DOMAINS.contains(&first_word(rest)));
+    groups.map(|group| format!("{group}:{artifact}")).collect()
 }

@@ -3,7 +3,9 @@ use std::collections::BTreeSet;
 
 use http::HeaderMap;
 
-use super::paths::{METADATA, coordinates, is_released, main_file_of, split_checksum};
+use super::paths::{
+    METADATA, coordinates, is_released, main_file_of, names_below_folders, split_checksum,
+};
 use super::{lock, metadata, packaging, plan, version};
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
@@ -13,7 +15,7 @@ use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     AddRows, Family, FetchStep, IndexInputs, OpenStored, PackageKind, PlainFiles, Preset,
     PresetInfo, ReadDocuments, SelectError, UpstreamLocation, WantedVersion, WrittenDocuments,
-    WrittenIndex, header, order_by_key,
+    WrittenIndex, header, order_by_key, plain_version,
 };
 use crate::releases::{IndexEntry, IndexPath, IndexReader, NewRow, Search, scan_document, text_of};
 use crate::resource::Resource;
@@ -165,6 +167,15 @@ impl Preset for Maven {
         let path = percent_decode(&location.path);
         let folder = path.rsplit_once('/').filter(|(_, name)| name.starts_with(METADATA));
         folder.and_then(|(folder, _)| coordinates(folder)).into_iter().collect()
+    }
+
+    fn other_names(&self, repository: &str) -> Vec<String> {
+        names_below_folders(repository)
+    }
+
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        let key = plain_version(version).map(|version| version::VersionKey::of(&version));
+        Vec::from_iter(key.map(|key| key.to_string()))
     }
 
     fn is_of_service(&self, path: &str) -> bool {

@@ -1,4 +1,5 @@
 //! [`VersionKey`]: Maven's order of versions. Maven's own comparison is not transitive for some odd versions, but a key always is.
+use std::fmt;
 
 /// The qualifiers that come before a release, in ascending order.
 const PRE_RELEASES: [&str; 5] = ["alpha", "beta", "milestone", "rc", "snapshot"];
@@ -53,6 +54,29 @@ impl VersionKey {
 
     pub(super) fn is_release(&self) -> bool {
         !self.0.iter().any(|token| matches!(token, Token::PreRelease(_)))
+    }
+}
+
+/// Writes the one spelling of all versions that Maven takes for equal.
+impl fmt::Display for VersionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, token) in self.0.iter().enumerate() {
+            let word = match token {
+                Token::PreRelease(rank) => PRE_RELEASES[*rank],
+                Token::End => break,
+                Token::ServicePack => "sp",
+                Token::Qualifier(word) => word,
+                Token::Number { digit_count: 0, .. } => "0",
+                Token::Number { digits, .. } => digits,
+            };
+            let separator = match token {
+                _ if position == 0 => "",
+                Token::Number { follows_dot: true, .. } => ".",
+                _ => "-",
+            };
+            write!(f, "{separator}{word}")?;
+        }
+        Ok(())
     }
 }
 

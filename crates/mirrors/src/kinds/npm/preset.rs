@@ -12,7 +12,7 @@ use crate::client_setup::{
 };
 use crate::document::Rewrite;
 use crate::installs::InstallRules;
-use crate::path::{file_name, percent_decode};
+use crate::path::{below_folders, file_name, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
@@ -181,6 +181,19 @@ impl Preset for Npm {
         let leading_package =
             Some(package_of(path)).filter(|name| location.host.is_none() && is_package(name));
         leading_package.map(str::to_owned).into_iter().collect()
+    }
+
+    fn other_subjects(&self, location: &UpstreamLocation) -> Vec<RequestedArtifact> {
+        // A document below a folder of the origin is passed on as it is, with all its versions and the origin's own links.
+        let path = percent_decode(&location.path);
+        if path.starts_with(['-', '@'])
+            || path.contains("/-/")
+            || self.classify(&path, "").is_some()
+        {
+            return Vec::new();
+        }
+        let package = below_folders(&path, '/').find(|rest| is_package(rest));
+        Vec::from_iter(package.map(RequestedArtifact::for_repository))
     }
 
     fn is_of_service(&self, path: &str) -> bool {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
-use crate::path::{file_name, percent_decode, with_trailing_slash};
+use crate::path::{below_folders, file_name, percent_decode, with_trailing_slash};
 use crate::preset::{
     Client, Family, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
     parse_host,
@@ -125,6 +125,25 @@ impl Preset for Docker {
             .map(|name| format!("library/{name}"))
             .into_iter()
             .collect()
+    }
+
+    // A registry that proxies another has its images below a project. A name's last segment alone is another image, and so is the same
+    // name at another host.
+    fn other_names(&self, repository: &str) -> Vec<String> {
+        if repository.split('/').next().and_then(parse_host).is_some() {
+            return Vec::new();
+        }
+        below_folders(repository, '/').filter(|it| it.contains('/')).map(str::to_owned).collect()
+    }
+
+    fn is_floating(&self, path: &str) -> bool {
+        parse_endpoint(path).is_some_and(|(_, action, reference)| {
+            action == "manifests" && parse_digest(&percent_decode(reference)).is_none()
+        })
+    }
+
+    fn version_keys(&self, version: &str) -> Vec<String> {
+        Vec::from_iter(parse_digest(&version.to_ascii_lowercase()).map(|it| it.to_string()))
     }
 
     fn refusal(&self, _path: &str, message: &str) -> Response<String> {

@@ -29,7 +29,8 @@ use crate::mirror::service_calls::{
 };
 use crate::request::mirrored::{DIGEST_HEADER, MirrorRequest, MirrorStep, SharedBodyId};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
-use crate::upstream::refusal::{DENIAL_STATUS, PRESENT_NAME_HEADER, refusal_in, refusal_response};
+use crate::route::PRESENT_NAME_HEADER;
+use crate::upstream::refusal::{DENIAL_STATUS, refusal_in, refusal_response};
 use crate::upstream::{FollowedResponse, OriginBody, OriginError, StatusClass, drain};
 
 pub(crate) type OriginResult = Result<Response<OriginBody>, OriginError>;

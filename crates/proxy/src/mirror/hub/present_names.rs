@@ -5,7 +5,7 @@ use straightway_mirrors::{Family, HubRepository, HubRequest, UpstreamLocation};
 use super::reader::HubReader;
 use crate::mirror::entries::{RecordReader, StepSource};
 use crate::reason::served::ProxyCacheOutcome;
-use crate::upstream::refusal::PRESENT_NAME_HEADER;
+use crate::route::PRESENT_NAME_HEADER;
 
 impl HubReader<'_> {
     /// Returns the present name of the repository of `place`, if the node knows that it was renamed. `answer` is the response for it, if any.

@@ -27,6 +27,7 @@ pub use table::PullTable;
 
 use crate::origin::accounts::BACKGROUND_HEADER;
 use crate::request::ProxyRequest;
+use crate::route::FloatingVerdict;
 
 /// How many clients of each version a list of many versions has.
 pub const LATEST_CLIENTS: usize = 10;
@@ -119,8 +120,21 @@ fn set_token(stored: &mut Option<String>, token: Option<&str>) {
 
 impl Pull {
     /// Returns the response's contribution to the download statistics, or `None` if it does not count. For example, errors and requests
-    /// from the `warm` and `stat` commands do not count.
+    /// from the `warm` and `stat` commands do not count, nor does a response that a denial may yet replace.
     pub(super) fn from_response(
+        request: &ProxyRequest,
+        preset: &dyn Preset,
+        location: &UpstreamLocation,
+        head: &Response<()>,
+    ) -> Option<Self> {
+        match request.route.judge_floating(&request.original.path_and_query, head.headers(), None) {
+            FloatingVerdict::Allowed => Self::from_allowed(request, preset, location, head),
+            FloatingVerdict::Denied(_) | FloatingVerdict::Unknown(_) => None,
+        }
+    }
+
+    /// Like [`Self::from_response`], for a response that the rules have allowed.
+    pub(super) fn from_allowed(
         request: &ProxyRequest,
         preset: &dyn Preset,
         location: &UpstreamLocation,

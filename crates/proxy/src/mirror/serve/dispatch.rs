@@ -7,9 +7,9 @@ use straightway_mirrors::{Origin, Preset};
 
 use super::bypass::BypassHandler;
 use super::hot::MirrorHit;
-use super::relay;
 use super::service::MirrorService;
 use super::substitutes::Substitutes;
+use super::{floating, relay};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::entries::keys::select_headers;
 use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader, StepSource};
@@ -25,9 +25,9 @@ use crate::mirror::server_handle::{MirrorServer, Stage};
 use crate::mirror::service_calls::{answer_with_link, renamed};
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::route::{LocatedResource, MirrorRouting};
+use crate::route::{LocatedResource, MirrorRouting, PRESENT_NAME_HEADER};
 use crate::upstream::OriginError;
-use crate::upstream::refusal::{PRESENT_NAME_HEADER, refusal_in};
+use crate::upstream::refusal::refusal_in;
 
 impl MirrorService {
     /// Answers a client's `GET` or `HEAD` on a mirror route, and saves a reusable response for [`HotResponses::find_hot`](super::hot::HotResponses::find_hot). That table is per
@@ -81,13 +81,22 @@ impl MirrorService {
             }
             // The member that has the client applies the rules.
             let is_client = !request.client.is_member;
-            let response = if is_client && request.route.filters_versions() {
-                self.packages.rules.serve_filtered(request, preset, source).await?
+            let mut response = if is_client && request.route.filters_versions() {
+                self.packages.rules.serve_filtered(request, preset, source.clone()).await?
             } else {
-                self.serve_unfiltered(request, preset, source).await?
+                self.serve_unfiltered(request, preset, source.clone()).await?
             };
+            if !is_client {
+                return Ok(response);
+            }
             // The refusal of a centre or of a redirect has come through the cache as a header alone.
-            match refusal_in(&response.head).filter(|_| is_client) {
+            let refusal = match refusal_in(&response.head) {
+                None if request.route.has_denials() => {
+                    floating::denial(self, request, &source, &mut response).await
+                }
+                refusal => refusal,
+            };
+            match refusal {
                 Some(message) => refuse(request, &message),
                 None => Ok(response),
             }

@@ -4,6 +4,7 @@
 //! compressed before it is stored, so a hit copies nothing unless the client needs text or public links ([`presenter`]).
 mod bypass;
 mod dispatch;
+mod floating;
 mod hot;
 mod own_answers;
 mod presenter;

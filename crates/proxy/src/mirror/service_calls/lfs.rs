@@ -25,8 +25,8 @@ use crate::origin::service::OriginService;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::set_header;
-use crate::route::Route;
-use crate::upstream::refusal::{PRESENT_NAME_HEADER, REFUSAL_HEADER, refusal_in};
+use crate::route::{PRESENT_NAME_HEADER, Route};
+use crate::upstream::refusal::{REFUSAL_HEADER, refusal_in};
 use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, advisory_headers, attribute_to_origin,
     judge_unfollowed,

@@ -5,9 +5,8 @@
 use http::HeaderValue;
 use straightway_mirrors::{Preset, UpstreamLocation};
 
-use crate::route::Route;
+use crate::route::{PRESENT_NAME_HEADER, Route};
 use crate::upstream::FollowedResponse;
-use crate::upstream::refusal::PRESENT_NAME_HEADER;
 
 /// Returns the other repository to which the request for `place` was redirected, by the service or behind a centre.
 pub(crate) fn stated_name(

@@ -1,4 +1,6 @@
 //! `deny`, `deny_file` and `min_age` stop a release at the mirror, and steer clients to the newest allowed one.
+mod every_kind;
+mod floating;
 pub(crate) mod registry;
 mod settings;
 
@@ -10,8 +12,8 @@ use straightway_testing::http::Answer;
 use straightway_testing::wait_until;
 
 use self::registry::{DAY, JSON, Registry, SHORT, tarball, wheel};
-use crate::origins::Reply;
 use crate::origins::site::Site;
+use crate::origins::{Origin, Reply};
 use crate::own_packages::archives;
 
 const WEEK: &str = "min_age = '7d'";
@@ -60,6 +62,11 @@ fn assert_offers(site: &Site, expected: &[&str]) {
 fn file_statuses(site: &Site, name: &str, version: &str) -> [u16; 2] {
     [format!("/npm{}", tarball(name, version)), format!("/pypi{}", wheel(name, version))]
         .map(|path| ask(site, &path, &[]).status)
+}
+
+/// The settings of one mirror of `kind`, which [`add_rules`] can extend.
+fn route(kind: &str, service: &Origin, rules: &str) -> String {
+    format!("[[route]]\nmirror = '{kind}'\norigin = '{}'\n{rules}\n# more rules\n", service.url())
 }
 
 fn add_rules(site: &Site, rules: &str) {
@@ -249,7 +256,7 @@ fn the_short_document_gives_no_false_dates_while_the_long_one_fails() {
 
 #[test]
 fn a_lock_finds_the_dates_of_an_index_in_a_folder() {
-    let service = crate::origins::Origin::answering(|asked| match &*asked.target {
+    let service = Origin::answering(|asked| match &*asked.target {
         "/cpu/demo/" => Reply::ok(
             r#"<a href="../demo-1.0.tar.gz" data-upload-time="2020-01-01T00:00:00Z">a</a>"#,
         )
@@ -316,24 +323,38 @@ fn the_age_spares_kept_and_own_versions_and_a_denial_does_not() {
 }
 
 #[test]
-fn a_version_is_denied_at_each_kind_of_package_mirror() {
-    let service = crate::origins::Origin::answering(|_| Reply::ok("archive"));
-    for (kind, rule, path) in [
-        ("crates", "de-mo@1.1.0", "api/v1/crates/de_mo/VERSION/download"),
-        ("crates", "demo@1.1.0", "-/crates/Demo/VERSION/download"),
-        ("go", "git.example/Demo@v1.1.0", "git.example/!demo/@v/vVERSION.zip"),
-        ("maven", "org.acme:demo@1.1.0", "org/acme/demo/VERSION/demo-VERSION.jar"),
-        ("conda", "demo@1.1.0", "channel/noarch/demo-VERSION-0.conda"),
-        ("apt", "demo@1.1.0", "pool/main/d/demo/demo_VERSION_all.deb"),
-        ("github", "acme/demo@v1.1.0", "acme/demo/releases/download/vVERSION/demo.zip"),
+fn a_cut_readme_and_a_wide_field_block_no_package() {
+    let users =
+        (0..200_000).map(|number| format!(r#""{number}":true"#)).collect::<Vec<_>>().join(",");
+    let long_list = "0,".repeat(5 << 20);
+    for fields in [
+        br#""readme":"cut at \ud83d","users":{"\udc00":true}"#.to_vec(),
+        b"\"readme\":\"cut at \xf0\x9f\"".to_vec(),
+        format!(r#""users":{{{users}}}"#).into_bytes(),
+        format!(r#""config":{{"list":[{long_list}0]}}"#).into_bytes(),
+        users.into_bytes(),
     ] {
-        let url = service.url();
-        let site = Site::connected(&format!(
-            "[[route]]\nmirror = '{kind}'\norigin = '{url}'\ndeny = '{rule}'"
-        ));
-        let is_refused = |version| {
-            site.get(&format!("/{kind}/{}", path.replace("VERSION", version))).status == 403
-        };
-        assert_eq!(["1.0.0", "1.1.0"].map(is_refused), [false, true], "{kind}");
+        let versions = BOTH.iter().map(|it| {
+            format!(
+                r#""{it}":{{"deprecated":"\ud83d","dist":{{"tarball":"{}"}}}}"#,
+                tarball("demo", it)
+            )
+        });
+        let rest = format!(
+            r#","name":"demo","time":{{"1.0.0":"2020-01-01","1.1.0":"2990-01-01"}},"dist-tags":{{"latest":"1.1.0"}},"versions":{{{}}}}}"#,
+            versions.collect::<Vec<_>>().join(",")
+        );
+        let document = [b"{", &fields[..], rest.as_bytes()].concat();
+        let service = Origin::answering(move |asked| match &*asked.target {
+            "/demo" => Reply::ok(document.clone()).with("content-type: application/json"),
+            _ => Reply::ok("archive"),
+        });
+        let site = Site::connected(&route("npm", &service, WEEK));
+        site.run(&["warm", "--keep", "forever", "npm:demo"]);
+        let page = site.get("/npm/demo");
+        let text = page.text();
+        assert_eq!(page.status, 200, "{text}");
+        assert!(text.contains(r#""latest":"1.0.0""#) && text.contains(r#""name":"demo""#));
+        assert!(text.contains("demo-1.0.0.tgz") && !text.contains("demo-1.1.0.tgz"));
     }
 }
