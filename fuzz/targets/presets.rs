@@ -198,6 +198,8 @@ fuzz_target!(|data: &[u8]| {
             preset.other_names(&subject.repository);
         }
         preset.version_keys(path);
+        let list = preset.family().release_rules().and_then(|rules| rules.version_list(path));
+        drop(list.map(|list| list.filter(path, document, |version| version.len() % 2 == 0)));
         preset.changed_by(path);
         preset.with_login(document, true);
         if let Some(digest) = preset.promised_digest(&headers) {

@@ -63,11 +63,11 @@ pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsObject};
 pub use name::NameError;
 pub use preset::{
-    AddRows, ArtifactName, Client, DocumentNeed, Family, FetchPlan, FetchStep, FurtherDocument,
-    IndexInputs, OpenStored, Origin, PackageKind, PathRole, PlainFiles, PlannedFile, Preset,
-    PresetInfo, ReadDocuments, ReadSeek, ReleaseRules, SelectError, SelectedFile, Selection,
-    SharedIndex, SigningKey, UpstreamLocation, UpstreamService, WantedVersion, WrittenDocument,
-    WrittenDocuments, WrittenIndex,
+    AddRows, ArtifactName, Client, DocumentNeed, Family, FetchPlan, FetchStep, FilteredList,
+    FurtherDocument, IndexInputs, OpenStored, Origin, PackageKind, PathRole, PlainFiles,
+    PlannedFile, Preset, PresetInfo, ReadDocuments, ReadSeek, ReleaseRules, SelectError,
+    SelectedFile, Selection, SharedIndex, SigningKey, UpstreamLocation, UpstreamService,
+    VersionList, WantedVersion, WrittenDocument, WrittenDocuments, WrittenIndex,
 };
 pub use read_only::ReadOnlyPost;
 pub use releases::{

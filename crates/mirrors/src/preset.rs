@@ -19,7 +19,7 @@ pub use self::plain::{
     AddRows, FetchPlan, FetchStep, IndexInputs, OpenStored, PlainFiles, PlannedFile, ReadDocuments,
     ReadSeek, SigningKey, WrittenDocument, WrittenDocuments, WrittenIndex,
 };
-pub use self::release_rules::{PathRole, ReleaseRules};
+pub use self::release_rules::{FilteredList, PathRole, ReleaseRules, VersionList};
 pub use self::selection::{
     DocumentNeed, FurtherDocument, SelectError, SelectedFile, Selection, WantedVersion,
 };

@@ -1,7 +1,7 @@
 //! What holds for every kind of package. A new kind joins [`SAMPLES`], and each test runs for it as soon as it has that ability.
 use straightway_mirrors::{
-    ArtifactName, IndexEntry, PRESETS, PackageKind, ReleaseTable, RequestedArtifact, SelectError,
-    UpstreamLocation, WantedVersion,
+    ArtifactName, IndexEntry, PRESETS, PackageKind, ReleaseRules, ReleaseTable, RequestedArtifact,
+    SelectError, UpstreamLocation, WantedVersion,
 };
 
 use crate::table::{filled, preset};
@@ -176,7 +176,9 @@ fn only_its_own_page_withdraws_the_file_of_a_kind_that_is_kept() {
 
 #[test]
 fn the_rules_judge_a_file_by_the_entry_that_its_page_has() {
-    for sample in samples_with(|sample| sample.kind().release_rules().is_some()) {
+    for sample in
+        samples_with(|sample| sample.kind().release_rules().is_some_and(ReleaseRules::has_dates))
+    {
         let rules = sample.kind().release_rules().unwrap();
         let subject = sample.subject();
         let entry = rules.role_of(sample.file, &subject, false).entry.unwrap();

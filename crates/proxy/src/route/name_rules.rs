@@ -21,7 +21,7 @@ pub struct NameRules {
     pub own: Vec<NamePattern>,
     /// The content of `deny_file`.
     pub deny_list: Option<Arc<DenyList>>,
-    /// How old a release of npm or Python must be.
+    /// How old a release of npm, Python or cargo must be.
     pub min_age: Option<MinAge>,
     /// The repositories and versions to which `deny_list` and `min_age` do not apply.
     pub except: Vec<NamePattern>,

@@ -74,7 +74,13 @@ fn possible_releases(
     place: &UpstreamLocation,
 ) -> impl Iterator<Item = (String, Option<String>)> + use<> {
     let trimmed = without_slash(place);
-    let version_at = |place| preset.subject(place)?.version;
+    let version_at = |place| {
+        let subject = preset.subject(place)?;
+        let file_and_rules = subject.file.as_deref().zip(preset.family().release_rules());
+        let is_spared =
+            file_and_rules.is_some_and(|(file, rules)| rules.is_needed_to_pass_over(file));
+        if is_spared { None } else { subject.version }
+    };
     let version = [place].into_iter().chain(&trimmed).find_map(version_at);
     let others = preset.other_subjects(trimmed.as_ref().unwrap_or(place)).into_iter();
     let named = possible_names(preset, place).map(move |name| (name, version.clone()));

@@ -108,8 +108,7 @@ impl Route {
         let is_document = preset
             .classify(&path, "")
             .is_some_and(|it| matches!(it.form, StorageForm::Document(_)));
-        let is_harmless = is_document
-            || path.strip_prefix("-/package/").is_some_and(|rest| !rest.contains("/-/"));
+        let is_harmless = is_document || !preset.family().release_rules()?.may_bring_file(&path);
         let place = UpstreamLocation { host: None, path: path.to_string(), query: None };
         let is_judged = rules.min_age.is_none()
             && preset.subject(&place).is_some_and(|it| it.version.is_some());

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::lock;
 use super::paths::{DOWNLOAD_PREFIX, file_name, index_path, is_valid_name, parse_download_path};
+use super::rules::IndexRules;
 use super::select::select;
 use super::table::{add_template, scan_releases, search_checksum, search_link};
 use crate::client_setup::{ClientSetup, ClientToken};
@@ -14,8 +15,8 @@ use crate::document::parse_bounded;
 use crate::path::percent_decode;
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    Family, PackageKind, Preset, PresetInfo, SelectError, Selection, UpstreamLocation,
-    WantedVersion, no_store_response, order_by_key, semantic_rank,
+    Family, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError, Selection,
+    UpstreamLocation, WantedVersion, no_store_response, order_by_key, semantic_rank,
 };
 use crate::record::RecordKind;
 use crate::releases::{IndexPath, IndexReader, ReleaseTable, Search, scan_document};
@@ -76,6 +77,10 @@ impl PackageKind for Crates {
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {
         order_by_key(versions, semantic_rank)
+    }
+
+    fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
+        Some(&IndexRules)
     }
 }
 

@@ -160,8 +160,8 @@ impl PackagePage for CrateIndex {
         true
     }
 
-    fn pass(&mut self, entry: PageEntry<'_>, _edits: &PageEdits) -> Option<Vec<u8>> {
-        Some([entry.text, b"\n"].concat())
+    fn pass(&mut self, entry: PageEntry<'_>, edits: &PageEdits) -> Option<Vec<u8>> {
+        (!edits.refusals.contains_key(&entry.name)).then(|| [entry.text, b"\n"].concat())
     }
 
     fn write(&self, _accept: &str) -> Option<Response<String>> {

@@ -1,5 +1,6 @@
 //! Reads `config.json` and the index of a crate, and finds the checksum and the link of a download in them.
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::paths::{download_path, index_prefix, is_valid_version};
 use crate::digest::Digest;
@@ -25,6 +26,8 @@ pub(super) struct Release {
     pub(super) vers: String,
     pub(super) cksum: String,
     yanked: Option<bool>,
+    /// A registry may mean anything else by this field, and its row must stay readable.
+    pubtime: Option<Value>,
 }
 
 impl Release {
@@ -37,7 +40,7 @@ impl Release {
 pub(super) fn scan_releases(package: String) -> RowScanner {
     let mut has_other_line = false;
     scan_lines(move |line, table| {
-        let Some(Release { name, vers, cksum, yanked }) = Release::parse(line) else {
+        let Some(Release { name, vers, cksum, yanked, pubtime }) = Release::parse(line) else {
             has_other_line |= !line.trim_ascii().is_empty();
             table.is_package_page &= !has_other_line;
             return;
@@ -50,6 +53,11 @@ pub(super) fn scan_releases(package: String) -> RowScanner {
         let is_yanked = yanked == Some(true);
         let is_withdrawn = is_yanked && text_of(line).contains(WITHDRAWN);
         let has_link = is_of_package && line.len() <= MAX_ENTRY_BYTES;
+        if let Some(Value::String(time)) = pubtime
+            && is_of_package
+        {
+            table.add_date(&vers, &time);
+        }
         table.add_row(&NewRow {
             key: &vers,
             name: if is_of_package { &vers } else { "" },

@@ -6,6 +6,7 @@ mod lock;
 mod paths;
 pub(crate) mod preset;
 mod resolve;
+mod rules;
 #[cfg(test)]
 mod tests;
 mod versions;

@@ -2,13 +2,15 @@
 use super::checksum_database::{self, is_database_path};
 use super::lock;
 use super::paths::{begins_with_host, extension_of, unescape};
+use super::rules::ModuleListRules;
 use super::versions::{is_canonical, rank};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::kind::RecordKind;
 use crate::path::{below_folders, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, order_by_key,
+    Family, PackageKind, PlainFiles, Preset, PresetInfo, ReleaseRules, UpstreamLocation,
+    order_by_key,
 };
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -38,6 +40,10 @@ impl PackageKind for Go {
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {
         order_by_key(versions, rank)
+    }
+
+    fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
+        Some(&ModuleListRules)
     }
 }
 

@@ -5,6 +5,7 @@ mod packaging;
 mod paths;
 mod plan;
 pub(crate) mod preset;
+mod rules;
 #[cfg(test)]
 mod tests;
 mod version;

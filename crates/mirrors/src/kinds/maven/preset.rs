@@ -6,6 +6,7 @@ use http::HeaderMap;
 use super::paths::{
     METADATA, coordinates, is_released, main_file_of, names_below_folders, split_checksum,
 };
+use super::rules::MetadataRules;
 use super::{lock, metadata, packaging, plan, version};
 use crate::client_setup::{ClientSetup, ClientToken};
 use crate::digest::{Algorithm, Digest};
@@ -14,8 +15,8 @@ use crate::path::{file_name, parent, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     AddRows, Family, FetchStep, IndexInputs, OpenStored, PackageKind, PlainFiles, Preset,
-    PresetInfo, ReadDocuments, SelectError, UpstreamLocation, WantedVersion, WrittenDocuments,
-    WrittenIndex, header, order_by_key, plain_version,
+    PresetInfo, ReadDocuments, ReleaseRules, SelectError, UpstreamLocation, WantedVersion,
+    WrittenDocuments, WrittenIndex, header, order_by_key, plain_version,
 };
 use crate::releases::{IndexEntry, IndexPath, IndexReader, NewRow, Search, scan_document, text_of};
 use crate::resource::Resource;
@@ -74,6 +75,10 @@ impl PackageKind for Maven {
             let key = version::VersionKey::of(text);
             (key.is_release(), key)
         })
+    }
+
+    fn release_rules(&self) -> Option<&'static dyn ReleaseRules> {
+        Some(&MetadataRules)
     }
 
     fn index_paths(&self, path: &str) -> Vec<IndexPath> {

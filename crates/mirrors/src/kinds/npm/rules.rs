@@ -3,12 +3,15 @@ use std::collections::BTreeMap;
 
 use super::paths::{is_abbreviated, version_sort_key};
 use crate::preset::{PathRole, ReleaseRules};
-use crate::record::ArtifactRecord;
 use crate::subject::RequestedArtifact;
 
 pub(super) struct VersionRules;
 
 impl ReleaseRules for VersionRules {
+    fn has_dates(&self) -> bool {
+        true
+    }
+
     fn dated_form(&self) -> &'static str {
         "application/json"
     }
@@ -35,12 +38,9 @@ impl ReleaseRules for VersionRules {
         }
     }
 
-    fn entries_of<'a>(&self, record: &'a ArtifactRecord) -> Vec<&'a str> {
-        vec![&record.version]
-    }
-
-    fn version_of(&self, entry: &str, _package: &str) -> Option<String> {
-        Some(entry.to_owned())
+    fn may_bring_file(&self, path: &str) -> bool {
+        // That folder has a package's tags and access rights.
+        path.strip_prefix("-/package/").is_none_or(|rest| rest.contains("/-/"))
     }
 
     fn refusal_of_page<'a>(&self, messages: &'a BTreeMap<String, String>) -> Option<&'a String> {

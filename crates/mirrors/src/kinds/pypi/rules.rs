@@ -1,6 +1,4 @@
 //! The entries of a Python project's page are its files. Refused ones stay listed, as yanked.
-use std::collections::BTreeMap;
-
 use super::names::{METADATA_SUFFIX, parse_archive_name};
 use crate::path::{file_name, percent_decode};
 use crate::preset::{PathRole, ReleaseRules};
@@ -10,6 +8,10 @@ use crate::subject::RequestedArtifact;
 pub(super) struct FileRules;
 
 impl ReleaseRules for FileRules {
+    fn has_dates(&self) -> bool {
+        true
+    }
+
     fn dated_form(&self) -> &'static str {
         "application/vnd.pypi.simple.v1+json"
     }
@@ -18,15 +20,14 @@ impl ReleaseRules for FileRules {
         "text/html"
     }
 
-    // Clients that ask for dates refuse a file without one.
-    fn hides_dates(&self, _content_type: &str, _accept: &str) -> bool {
-        false
-    }
-
     fn role_of(&self, path: &str, _subject: &RequestedArtifact, is_document: bool) -> PathRole {
         let archive =
             || percent_decode(file_name(path)).trim_end_matches(METADATA_SUFFIX).to_owned();
         PathRole { entry: (!is_document).then(archive), ..PathRole::default() }
+    }
+
+    fn may_bring_file(&self, _path: &str) -> bool {
+        true
     }
 
     fn entries_of<'a>(&self, record: &'a ArtifactRecord) -> Vec<&'a str> {
@@ -38,9 +39,5 @@ impl ReleaseRules for FileRules {
         let (project, version) =
             parse_archive_name(file_name(&name).trim_end_matches(METADATA_SUFFIX))?;
         (project == package).then(|| version.to_owned())
-    }
-
-    fn refusal_of_page<'a>(&self, _messages: &'a BTreeMap<String, String>) -> Option<&'a String> {
-        None
     }
 }

@@ -68,7 +68,7 @@ pub(super) struct FilteredPage {
 pub(super) enum FilterOutcome {
     Unchanged,
     Made(Response<Bytes>),
-    /// No version of npm is left. Only a 403 makes all its clients print the reason.
+    /// No version is left. Only a 403 makes the clients print the reason.
     Refused(String),
 }
 

@@ -4,6 +4,7 @@
 //! are stored whole, and are filtered last, whether they come from the service, from records or from a substitute.
 mod dates;
 mod files;
+mod lists;
 mod pages;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use straightway_mirrors::{
 };
 
 use self::dates::copy_of;
+use self::lists::version_list;
 use super::indexes::PackageIndexes;
 use super::made_pages::FilteredPages;
 use crate::bounded_table::BoundedTable;
@@ -97,7 +99,15 @@ impl VersionRules {
             }
             // `npm dist-tag add` changes nothing if the tag seems to be set already.
             let is_reader = !client.headers.contains_key(AUTHORIZATION);
-            let subject = preset.subject(&place);
+            let has_dates = preset.family().release_rules().is_some_and(ReleaseRules::has_dates);
+            let subject = match version_list(preset, &place) {
+                Some(list) => {
+                    Some(RequestedArtifact { repository: list.package, version: None, file: None })
+                }
+                None if has_dates => preset.subject(&place),
+                // The path of a file has been judged, and nothing else can refuse it.
+                None => None,
+            };
             let ruled = subject
                 .as_ref()
                 .and_then(|it| RuledRequest::new(self, client, &source, &place, it));
@@ -152,6 +162,11 @@ impl<'a> RuledRequest<'a> {
     }
 
     async fn answer(&self, located: &LocatedResource) -> MirrorResult {
+        if let Some(list) = version_list(self.preset, self.place)
+            && list.path != self.place.path
+        {
+            return self.answer_from_list(&list).boxed().await;
+        }
         let Resource { form, accept, .. } = located.resource;
         let is_document = matches!(form, StorageForm::Document(_));
         let version = self.subject.version.as_deref();
@@ -189,10 +204,11 @@ impl<'a> RuledRequest<'a> {
 
     /// Answers for `NAME/TAG` if the service's version for it is refused.
     async fn instead_of_tag(&self, tag: &str, copy: Option<ProxyResponse>) -> Option<MirrorResult> {
-        let list = match self.read_list(self.client, self.reopen(copy).await).await {
-            Ok(list) => list,
-            Err(failure) => return Some(*failure),
-        };
+        let list =
+            match self.read_list(self.client, &self.place.path, self.reopen(copy).await).await {
+                Ok(list) => list,
+                Err(failure) => return Some(*failure),
+            };
         let version = Some(list.only_version.as_deref()?);
         let refusal = self.refusal_of(version, version).await?;
         let older = async {
@@ -239,7 +255,7 @@ impl<'a> RuledRequest<'a> {
             .server
             .serve_from(Stage::Rules(StepSource::Cache), &request, self.preset)
             .await;
-        self.read_list(self.client, page).await
+        self.read_list(self.client, &self.package_path(), page).await
     }
 
     fn role(&self, is_document: bool) -> PathRole {

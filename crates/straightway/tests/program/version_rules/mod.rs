@@ -1,6 +1,7 @@
 //! `deny`, `deny_file` and `min_age` stop a release at the mirror, and steer clients to the newest allowed one.
 mod every_kind;
 mod floating;
+mod lists;
 pub(crate) mod registry;
 mod settings;
 

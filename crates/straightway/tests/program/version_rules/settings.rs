@@ -2,7 +2,7 @@
 use std::fs;
 
 use super::registry::{Registry, tarball};
-use super::{BOTH, OLD, assert_offers};
+use super::{BOTH, OLD, assert_offers, route};
 use crate::origins::site::Site;
 
 #[test]
@@ -43,7 +43,9 @@ fn a_rule_that_would_do_nothing_or_something_else_is_an_error() {
         (registry.routes("min_age = 7"), "with a unit"),
         (registry.routes("deny = 'demo@^1.0.0'"), "one exact version"),
         (registry.routes("allow = 'demo@1.0.0'"), "without a version"),
-        (docker.clone() + "min_age = '7d'", "npm or pypi"),
+        (docker.clone() + "min_age = '7d'", "crates, npm or pypi"),
+        (route("go", &registry.origin, "min_age = '7d'"), "crates, npm or pypi"),
+        (docker.clone() + "deny = 'alpine@sha256:0123456789ab'", "the whole digest"),
         (docker + "deny = 'alpine:3'", "without a version"),
     ] {
         site.edit_settings(|_| settings);

@@ -59,9 +59,9 @@ impl RuledRequest<'_> {
         let request = self.request_for(path, accept)?;
         let MirrorRouting::Cached(located) = locate(&request) else { return None };
         let path_and_query = request.original.path_and_query.clone();
-        let path = NodePath { path_and_query, located: located.into() };
-        let page = self.reader().get_stored_or_public(&path, MirrorStep::Whole).await?;
-        self.read_list(&request, Ok(page)).await.ok()
+        let node_path = NodePath { path_and_query, located: located.into() };
+        let page = self.reader().get_stored_or_public(&node_path, MirrorStep::Whole).await?;
+        self.read_list(&request, path, Ok(page)).await.ok()
     }
 
     /// Returns the dates of the page at `path`, for which no other form can stand in. The page is revalidated if it lacks one of the
@@ -94,7 +94,7 @@ impl RuledRequest<'_> {
                     || page.result.reason == Some(Reason::OriginError)
             });
             let page = page.map(|page| finish(&request, self.preset, page));
-            let list = self.read_list(&request, page).await?;
+            let list = self.read_list(&request, path, page).await?;
             if is_latest || rule != LifetimeRule::Fresh || wanted.iter().all(|it| list.knows(it)) {
                 return Ok(list);
             }
@@ -102,10 +102,12 @@ impl RuledRequest<'_> {
         }
     }
 
-    /// Returns the list of `page`, which is the answer to `request`. Fails with the answer that the client may get in place of its own.
+    /// Returns the list of `page`, which lies at `path` and was asked for by `request`. Fails with the answer that the client may get in
+    /// place of its own.
     pub(crate) async fn read_list(
         &self,
         request: &ProxyRequest,
+        path: &str,
         page: MirrorResult,
     ) -> Result<Arc<ReleaseTable>, Box<MirrorResult>> {
         let mut page = page.map_err(|error| Box::new(Err(error)))?;
@@ -117,9 +119,7 @@ impl RuledRequest<'_> {
         let source = PageSource::current(page).ok_or_else(unreadable)?;
         // Forms may share an `ETag`.
         let content_type = source.headers().get(CONTENT_TYPE).cloned();
-        let read = async {
-            source.into_table(self.preset.family(), &self.place.path).await.map(with_weight)
-        };
+        let read = async { source.into_table(self.preset.family(), path).await.map(with_weight) };
         let list = match version {
             Some(version) => {
                 let lists = &self.state.indexes.tables.releases;

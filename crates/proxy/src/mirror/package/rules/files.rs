@@ -57,9 +57,14 @@ impl RuledRequest<'_> {
         };
         let paths = self.page_paths();
         let mut known = None;
-        let forms = [self.releases.dated_form(), self.releases.undated_form()];
-        for (path, accept) in paths.iter().flat_map(|path| forms.map(|accept| (path, accept))) {
-            if let Some(list) = self.stored_list(path, accept).await.filter(|it| it.knows(entry)) {
+        let mut forms = vec![self.releases.dated_form(), self.releases.undated_form()];
+        forms.dedup();
+        'stored: for path in &paths {
+            for accept in &forms {
+                let Some(list) = self.stored_list(path, accept).await.filter(|it| it.knows(entry))
+                else {
+                    continue;
+                };
                 let binaries = &list.binaries_of(entry);
                 let release = Release { version, date: Some(list.date_of(entry)), binaries };
                 let needs_date = self.rules.needs_date(release, now_ms());
@@ -67,7 +72,7 @@ impl RuledRequest<'_> {
                     return None;
                 } else if !needs_date {
                     known = Some(list);
-                    break;
+                    break 'stored;
                 }
             }
         }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use http::StatusCode;
-use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
 use straightway_mirrors::ReleaseTable;
 use straightway_mirrors::record::{PackagePage, PageEdits, PageMergeMode, PageWriter, RecordKind};
 
 use super::RuledRequest;
 use super::dates::{PageVersion, copy_of, page_key, unreadable, version_of};
 use super::files::is_absent;
+use super::lists::version_list;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::mirror::entries::fields::is_pnpm;
@@ -39,7 +40,7 @@ impl RuledRequest<'_> {
         mut response: ProxyResponse,
         accept: &'static str,
     ) -> MirrorResult {
-        if self.empty_page().is_none() {
+        if self.empty_page().is_none() && version_list(self.preset, self.place).is_none() {
             return Ok(response);
         }
         let made = self.filtered_page(version_of(&response), copy_of(&response), accept).await;
@@ -50,7 +51,16 @@ impl RuledRequest<'_> {
         if let Some(basis) = ResponseDependencies::get_mut(&mut response) {
             basis.end_at(page.expires_ms);
         }
-        let made = match &page.outcome {
+        self.apply(&page.outcome, response)
+    }
+
+    /// Turns the service's `response` into the client's.
+    pub(super) fn apply(
+        &self,
+        outcome: &FilterOutcome,
+        mut response: ProxyResponse,
+    ) -> MirrorResult {
+        let made = match outcome {
             FilterOutcome::Unchanged => return Ok(response),
             FilterOutcome::Refused(message) => return refuse(self.client, message),
             FilterOutcome::Made(made) => made,
@@ -58,6 +68,7 @@ impl RuledRequest<'_> {
         let mut conditions = select_headers(&self.client.headers, &[IF_NONE_MATCH.as_str()]);
         self.client.map_public_conditions(&mut conditions);
         let headers = response.head.headers_mut();
+        headers.remove(CONTENT_ENCODING);
         headers.remove(LAST_MODIFIED);
         headers.extend(made.headers().clone());
         response.body = ProxyBody::Empty;
@@ -131,8 +142,16 @@ impl RuledRequest<'_> {
         let is_planned =
             |page: &ProxyResponse| version.is_some() && version_of(page).as_ref() == version;
         let is_reusable = is_planned(&page);
+        if let Some(list) = version_list(self.preset, self.place) {
+            let outcome = self.filter_list(&list, page).await;
+            let expires_ms = if is_reusable && outcome.is_some() { u64::MAX } else { 0 };
+            return Ok(FilteredPage {
+                outcome: outcome.unwrap_or(FilterOutcome::Unchanged),
+                expires_ms,
+            });
+        }
         let is_outage = page.result.reason == Some(Reason::OriginError);
-        let list = self.read_list(self.client, Ok(page)).await?;
+        let list = self.read_list(self.client, &self.place.path, Ok(page)).await?;
         let Refusals { messages, expires_ms } = self.refusals(&list, spared, is_outage).await?;
         let mut expires_ms = if is_reusable { expires_ms } else { 0 };
         if messages.is_empty() {

@@ -2,7 +2,7 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use straightway_mirrors::parse_time;
+use straightway_mirrors::{ReleaseRules, parse_time};
 use straightway_proxy::route::{AgeLimit, DenyList, MinAge, NamePattern, NameRules};
 use toml::de::DeValue;
 
@@ -84,8 +84,9 @@ pub(super) fn read_min_age(
     value: &Value<'_>,
     found: &mut ConfigFindings<'_>,
 ) {
-    if route.mirror.as_ref().and_then(|mirror| mirror.preset.family().release_rules()).is_none() {
-        let message = "min_age needs a mirror of the kind npm or pypi, because only these services date their releases reliably; leave it out";
+    let releases = route.mirror.as_ref().and_then(|mirror| mirror.preset.family().release_rules());
+    if !releases.is_some_and(ReleaseRules::has_dates) {
+        let message = "min_age needs a mirror of the kind crates, npm or pypi, because only these services date their releases reliably; leave it out";
         return found.add_error(&value.span(), message);
     }
     let mut min_age = None;

@@ -1,0 +1,20 @@
+//! The entries of a crate's index are its versions. Refused ones are taken off it.
+use std::collections::BTreeMap;
+
+use crate::preset::{ReleaseRules, semantic_rank};
+
+pub(super) struct IndexRules;
+
+impl ReleaseRules for IndexRules {
+    fn has_dates(&self) -> bool {
+        true
+    }
+
+    fn may_bring_file(&self, path: &str) -> bool {
+        path.contains("/download")
+    }
+
+    fn refusal_of_page<'a>(&self, messages: &'a BTreeMap<String, String>) -> Option<&'a String> {
+        Some(messages.iter().max_by_key(|(version, _)| semantic_rank(version))?.1)
+    }
+}
