@@ -53,6 +53,11 @@ pub trait ReleaseRules: Sync {
         Some(entry.to_owned())
     }
 
+    /// Whether a client may prefer the refused `entry` to the allowed ones of its version, for as long as the page lists it.
+    fn displaces_others(&self, _entry: &str) -> bool {
+        false
+    }
+
     /// If clients cannot use a page of which all entries are refused, returns the one of their `messages` that refuses the page.
     fn refusal_of_page<'a>(&self, _messages: &'a BTreeMap<String, String>) -> Option<&'a String> {
         None

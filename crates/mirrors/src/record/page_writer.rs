@@ -29,6 +29,7 @@ pub struct PageWriter {
     page: Box<dyn PackagePage>,
     edits: PageEdits,
     recorded_names: HashSet<String>,
+    omitted_names: HashSet<String>,
     excerpt: PageExcerpt,
     entries: CrcWriter<DeflateEncoder<Vec<u8>>>,
     hasher: Context,
@@ -47,6 +48,7 @@ impl PageWriter {
             kind,
             page,
             recorded_names: recorded_names.collect(),
+            omitted_names: HashSet::new(),
             is_changed: !edits.refusals.is_empty(),
             edits,
             excerpt: PageExcerpt::new(kind),
@@ -55,6 +57,12 @@ impl PageWriter {
             has_lines: kind.rules().page_syntax().line_entry.is_some(),
             has_failed: false,
         }
+    }
+
+    /// Leaves out the entries with these [names](PageEntry::name), even if the kind would list them as [refused](PageEdits::refusals).
+    #[must_use]
+    pub fn omitting(self, names: HashSet<String>) -> Self {
+        Self { omitted_names: names, ..self }
     }
 
     /// Reads the next bytes of a source, and reports the link of each entry in them.
@@ -83,7 +91,7 @@ impl PageWriter {
         self.is_changed |= is_relative;
         on_link(&entry.link);
         // This is the one place that decides whether an entry of the service stays on the page.
-        if !self.edits.offers(&entry.link) {
+        if !self.edits.offers(&entry.link) || self.omitted_names.contains(&entry.name) {
             self.is_changed = true;
             return false;
         }

@@ -40,4 +40,9 @@ impl ReleaseRules for FileRules {
             parse_archive_name(file_name(&name).trim_end_matches(METADATA_SUFFIX))?;
         (project == package).then(|| version.to_owned())
     }
+
+    // uv reads the metadata of a yanked wheel in order to install the source archive, and for a pin it takes the best wheel, yanked or not.
+    fn displaces_others(&self, entry: &str) -> bool {
+        entry.strip_suffix(".whl").is_some()
+    }
 }

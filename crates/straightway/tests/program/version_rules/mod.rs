@@ -2,6 +2,7 @@
 mod every_kind;
 mod floating;
 mod lists;
+mod python;
 pub(crate) mod registry;
 mod settings;
 

@@ -1,4 +1,5 @@
 //! Makes a package's page steer clients away from its refused entries.
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -171,6 +172,7 @@ impl RuledRequest<'_> {
         }
         let source = PageSource::current(page).ok_or_else(unreadable)?;
         let content_type = source.headers().get(CONTENT_TYPE).cloned();
+        let omitted = self.omitted_entries(&list, &messages);
         let edits = PageEdits {
             // A Python index may answer in HTML, whatever it was asked for.
             accept: if is_html(source.headers()) == Some(true) { HTML } else { accept },
@@ -183,7 +185,7 @@ impl RuledRequest<'_> {
             explains_in_tags: is_pnpm(&self.client.headers),
         };
         let (kind, empty) = self.empty_page().ok_or_else(unreadable)?;
-        let writer = PageWriter::new(kind, empty, edits);
+        let writer = PageWriter::new(kind, empty, edits).omitting(omitted);
         let page = self.state.filtered.write(writer, source).await.ok_or_else(unreadable)?;
         if page.has_signed_links() {
             expires_ms = expires_ms.min(now_ms() + UNDATED_LIFETIME_MS);
@@ -255,8 +257,38 @@ impl RuledRequest<'_> {
         failure.filter(|_| is_useless).map_or(Ok(refusals), Err)
     }
 
+    /// The `refused` entries that must not even be listed as refused. A client with a pin would take one from a host that the node does not
+    /// stand in front of, or would fail on one although its version has an allowed entry.
+    fn omitted_entries(
+        &self,
+        list: &ReleaseTable,
+        refused: &BTreeMap<String, String>,
+    ) -> HashSet<String> {
+        let version_of = |name: &str| {
+            let version = self.releases.version_of(name, &self.subject.repository)?;
+            self.preset.version_keys(&version).into_iter().next()
+        };
+        let (refused, allowed): (Vec<_>, Vec<_>) =
+            list.entries().partition(|row| refused.contains_key(row.name()));
+        let allowed_versions = LazyCell::new(|| {
+            allowed.iter().filter_map(|row| version_of(row.name())).collect::<HashSet<_>>()
+        });
+        let mirror_url = self.client.node_url() + self.client.route_path();
+        let omitted = refused.into_iter().filter(|row| {
+            row.link().is_some_and(|link| has_host(&link) && !link.starts_with(&mirror_url))
+                || self.releases.displaces_others(row.name())
+                    && version_of(row.name()).is_some_and(|it| allowed_versions.contains(&it))
+        });
+        omitted.map(|row| row.name().to_owned()).collect()
+    }
+
     fn empty_page(&self) -> Option<(RecordKind, Box<dyn PackagePage>)> {
         let kind = self.kind.stored_kind()?;
         Some((kind, kind.rules().page(&self.subject.repository, &self.place.path)?))
     }
+}
+
+/// Whether `link` names a server, with or without a scheme.
+fn has_host(link: &str) -> bool {
+    link.trim_start().split_once("//").is_some_and(|(before, _)| !before.contains(['/', '?', '#']))
 }
