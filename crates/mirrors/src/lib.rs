@@ -64,7 +64,7 @@ pub use lfs::{LFS_JSON, LfsBatch, LfsObject};
 pub use name::NameError;
 pub use preset::{
     AddRows, ArtifactName, Client, DocumentNeed, Family, FetchPlan, FetchStep, FilteredList,
-    FurtherDocument, IndexInputs, OpenStored, Origin, PackageKind, PathRole, PlainFiles,
+    FurtherDocument, IndexInputs, NameDoubt, OpenStored, Origin, PackageKind, PathRole, PlainFiles,
     PlannedFile, Preset, PresetInfo, ReadDocuments, ReadSeek, ReleaseRules, SelectError,
     SelectedFile, Selection, SharedIndex, SigningKey, UpstreamLocation, UpstreamService,
     VersionList, WantedVersion, WrittenDocument, WrittenDocuments, WrittenIndex,

@@ -2,6 +2,7 @@
 mod family;
 pub(crate) mod locks;
 mod name;
+mod name_doubt;
 pub(crate) mod plain;
 mod release_rules;
 mod selection;
@@ -15,6 +16,8 @@ use percent_encoding::percent_decode_str;
 pub use self::family::{Family, PackageKind};
 pub use self::locks::package::SharedIndex;
 pub use self::name::ArtifactName;
+pub use self::name_doubt::NameDoubt;
+pub(crate) use self::name_doubt::{has_extension, versions_in};
 pub use self::plain::{
     AddRows, FetchPlan, FetchStep, IndexInputs, OpenStored, PlainFiles, PlannedFile, ReadDocuments,
     ReadSeek, SigningKey, WrittenDocument, WrittenDocuments, WrittenIndex,

@@ -2,6 +2,7 @@
 use super::Preset;
 use super::locks::package::BuildRules;
 use super::locks::reader::LockReader;
+use super::name_doubt::{NameDoubt, has_extension};
 use super::plain::PlainFiles;
 use super::release_rules::ReleaseRules;
 use super::selection::{SelectError, Selection, WantedVersion};
@@ -120,6 +121,16 @@ pub trait PackageKind: Preset {
     /// If the pages have tags, the one that clients take by default.
     fn default_tag(&self) -> Option<&'static str> {
         None
+    }
+
+    /// Says why a rule for `name`, in which `*` stands for any text, is probably a slip.
+    fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
+        NameDoubt::about(name)
+    }
+
+    /// Whether the `version` in a rule goes on with further parts of a file's name.
+    fn is_end_of_file_name(&self, version: &str) -> bool {
+        has_extension(version)
     }
 
     /// How a mirror's rules judge single versions. `None` if they can refuse a version only by its path.

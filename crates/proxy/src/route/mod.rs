@@ -30,6 +30,7 @@ mod queries;
 mod query;
 pub mod reading;
 mod refusals;
+mod rule_warnings;
 mod settings;
 pub mod spelling;
 mod table;
@@ -73,6 +74,7 @@ pub use owners::{KeyRoute, KeyRouteResolver, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub(crate) use refusals::{FloatingVerdict, PRESENT_NAME_HEADER};
+pub use rule_warnings::rule_warnings;
 pub use settings::{
     BucketKey, BucketSettings, FailoverPolicy, FieldChanges, HostHeader, MirrorSettings,
     OriginAddress, QueryRule, RouteSettings,

@@ -1,5 +1,5 @@
 //! [`NamePattern`]: one entry of a mirror's rules, such as `@acme/*` or `left-pad@1.3.1`.
-use straightway_mirrors::{ArtifactName, Family, Origin, Preset};
+use straightway_mirrors::{ArtifactName, Family, NameDoubt, Origin, Preset};
 
 use super::pattern::PathPattern;
 
@@ -19,6 +19,7 @@ pub struct NamePattern {
     matcher: Option<PathPattern>,
     /// Whether the pattern includes the origin's host. If so, it does not match repositories on other hosts.
     is_at_origin: bool,
+    pub(super) doubt: Option<NameDoubt>,
 }
 
 /// A repository, prepared for matching.
@@ -67,6 +68,7 @@ impl NamePattern {
             name,
             version: None,
             is_at_origin: name_at_origin.is_some(),
+            doubt: None,
         })
     }
 
@@ -78,12 +80,12 @@ impl NamePattern {
         input: &str,
     ) -> Result<Self, String> {
         let input = input.trim();
-        match preset.family() {
+        let kind = match preset.family() {
             // A file of a model belongs to many commits, so a rule for one would not hold.
             Family::Hub => return Self::new(preset, origin, input),
             Family::Image => return Self::with_digest(preset, origin, input),
-            Family::Package(_) => {}
-        }
+            Family::Package(kind) => kind,
+        };
         let text = without_kind(preset, input);
         let (name, version) = match preset.split_name(text) {
             (name, Some(version)) => (name, version),
@@ -95,6 +97,12 @@ impl NamePattern {
                 preset.about().name
             )
         };
+        let doubt = match kind.doubt_about(name.trim_end()) {
+            _ if kind.is_end_of_file_name(version) => Some(NameDoubt::HasFileName),
+            // A version after it, even `*`, shows that the name is meant.
+            Some(NameDoubt::HasVersion) if name != text => None,
+            doubt => doubt,
+        };
         let version = match version.trim_start_matches('=').trim_start() {
             "*" => None,
             exact => Some(preset.version_keys(exact).into_iter().next().ok_or_else(invalid)?),
@@ -102,7 +110,7 @@ impl NamePattern {
         // The name keeps its `KIND:`, because a group of Maven may itself be called `maven`.
         let name = &input[..input.len() - text.len() + name.len()];
         let pattern = Self::new(preset, origin, name).map_err(|_| invalid())?;
-        Ok(Self { original_text: input.to_owned(), version, ..pattern })
+        Ok(Self { original_text: input.to_owned(), version, doubt, ..pattern })
     }
 
     /// Parses `NAME` or `NAME@DIGEST` of an image. A tag is only one of the ways to an image, so it counts for nothing.
@@ -127,6 +135,11 @@ impl NamePattern {
     pub(super) fn is_literal(&self, preset: &dyn Preset) -> bool {
         let has_channel = preset.split_channel(&self.name).is_some();
         self.matcher.is_none() && !self.is_at_origin && !has_channel
+    }
+
+    /// The text with which all names that fit begin, if the pattern has a `*`.
+    pub(super) fn wildcard_prefix(&self) -> Option<&str> {
+        self.name.split_once(WILDCARD_PLACEHOLDER).map(|(prefix, _)| prefix)
     }
 
     /// Like [`Self::matches`]. On another host, `CHANNEL/PACKAGE` also covers that package in all folders, because any of them may hold

@@ -46,6 +46,14 @@ pub enum AgeLimit {
 }
 
 impl NameRules {
+    /// The number of patterns, of lines in `deny_file`, and one for `min_age`. Reserved names do not count.
+    #[doc(hidden)]
+    pub fn count(&self) -> usize {
+        let patterns = self.allow.iter().flatten().chain(&self.deny).chain(&self.except);
+        let lines = self.deny_list.as_ref().map_or(0, |list| list.len());
+        patterns.count() + lines + usize::from(self.min_age.is_some())
+    }
+
     pub(super) fn reserves(&self, preset: &dyn Preset, repository: &str) -> bool {
         !self.own.is_empty() && {
             let candidate = Candidate::new(preset, repository, true);

@@ -10,6 +10,7 @@ use super::listeners;
 use super::output::{escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
 use crate::client::ClientError;
+use crate::shown::count_with_noun;
 use crate::state::reload::ReloadReport;
 
 const ENDPOINT: &str = "/api/config";
@@ -42,7 +43,8 @@ impl ReloadArgs {
         if global.json {
             print_json(&report)?;
         } else if !global.quiet {
-            let ReloadReport { changed, needs_restart, tokens, files, denied, warnings } = report;
+            let ReloadReport { changed, needs_restart, tokens, files, rules, denied, warnings } =
+                report;
             for warning in &warnings {
                 eprintln!("{}", escape_controls(warning));
             }
@@ -54,6 +56,10 @@ impl ReloadArgs {
             }
             if !files.is_empty() {
                 print_line(&escape_controls(&format!("new content: {}", files.join(", "))))?;
+            }
+            for (route, count) in rules {
+                let rules = count_with_noun(count, "rule");
+                print_line(&escape_controls(&format!("in force at {route}: {rules}")))?;
             }
             for name in &denied {
                 print_line(&escape_controls(&format!("stored, and now denied: {name}")))?;

@@ -1,4 +1,4 @@
-//! Finds the stored versions that a reload has newly denied.
+//! Tells a reload how many rules are in force, and which stored versions they newly deny.
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,17 @@ const MAX_NAMED: usize = 1000;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 const ADVICE: &str = "ls marks all that are denied";
 
-/// Adds the stored versions to `report` that the node's routes deny, and `old_routes` did not.
+/// Adds to `report` the number of rules, and the stored versions that the node's routes deny and `old_routes` did not.
 pub(super) async fn report_new(node: &NodeState, old_routes: &Routes, report: &mut ReloadReport) {
     let Some(routes) = node.proxy().map(|proxy| proxy.routes.load_full()) else { return };
     let old_routes: HashMap<_, _> =
         old_routes.iter().map(|route| (route.name().clone(), route.clone())).collect();
+    for route in routes.iter() {
+        let count = |route: &Arc<Route>| rules_of(route).map_or(0, NameRules::count);
+        if count(route) > 0 || old_routes.get(route.name()).is_some_and(|old| count(old) > 0) {
+            report.rules.insert(route.name().to_string(), count(route));
+        }
+    }
     let mut changed: Vec<_> = routes.iter().cloned().collect();
     changed.retain(|route| {
         let rules = rules_of(route);

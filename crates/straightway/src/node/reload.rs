@@ -278,8 +278,8 @@ impl Reloader {
             needs_restart: pending_settings,
             tokens: token_changes,
             files,
-            denied: Vec::new(),
             warnings,
+            ..ReloadReport::default()
         })
     }
 

@@ -1,4 +1,5 @@
 //! Lets callers request a configuration reload. A single task handles the requests, so reloads never overlap.
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 
@@ -28,6 +29,9 @@ pub(crate) struct ReloadReport {
     /// The files whose changed content was applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) files: Vec<String>,
+    /// How many rules are in force, by the name of each route that has or had any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) rules: BTreeMap<String, usize>,
     /// The stored versions that the new rules deny, and the old ones did not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) denied: Vec<String>,

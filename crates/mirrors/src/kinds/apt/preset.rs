@@ -7,7 +7,8 @@ use crate::digest::{Algorithm, Digest, is_hex};
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, plain_version,
+    Family, NameDoubt, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation,
+    has_extension, plain_version, versions_in,
 };
 use crate::record::RecordKind;
 use crate::releases::{
@@ -65,6 +66,20 @@ impl PackageKind for Apt {
 
     fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
         Some(&Self)
+    }
+
+    fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
+        if name.contains(['_', ':', '/']) || package_and_version(name).is_some() {
+            return Some(NameDoubt::Impossible);
+        }
+        // Many names have two numbers, and those of kernels have three and a flavour.
+        let is_whole =
+            |end: &str| end.matches('.').count() >= 2 && !end.contains(char::is_alphabetic);
+        versions_in(name, &['-']).any(is_whole).then_some(NameDoubt::HasVersion)
+    }
+
+    fn is_end_of_file_name(&self, version: &str) -> bool {
+        version.contains('_') || has_extension(version)
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

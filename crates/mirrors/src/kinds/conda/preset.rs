@@ -8,7 +8,7 @@ use crate::kind::RecordKind;
 use crate::path::{below_folders, file_name, parent, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, plain_version,
+    Family, NameDoubt, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, plain_version,
 };
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -44,6 +44,16 @@ impl PackageKind for Conda {
 
     fn plain_files(&self) -> Option<&'static dyn PlainFiles> {
         Some(&Self)
+    }
+
+    fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
+        let has_platform =
+            CHANNEL_PATH_MARKERS.iter().any(|it| it.ends_with('/') && name.contains(it));
+        if has_platform { Some(NameDoubt::Impossible) } else { NameDoubt::about(name) }
+    }
+
+    fn is_end_of_file_name(&self, version: &str) -> bool {
+        version.contains('-')
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

@@ -9,8 +9,8 @@ use crate::client_setup::{ClientSetup, ClientToken};
 use crate::path::percent_decode;
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    Family, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation, UpstreamService, header,
-    order_by_key, plain_version, semantic_rank,
+    Family, NameDoubt, PackageKind, PlainFiles, Preset, PresetInfo, UpstreamLocation,
+    UpstreamService, header, order_by_key, plain_version, semantic_rank,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::{RecordKind, is_safe_path};
@@ -31,6 +31,11 @@ impl PackageKind for GitHub {
 
     fn locks(&self) -> &'static [LockReader] {
         &[lock::READER]
+    }
+
+    fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
+        let is_possible = name.contains(['/', '*']) && name.strip_suffix(".git").is_none();
+        if is_possible { NameDoubt::about(name) } else { Some(NameDoubt::Impossible) }
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

@@ -9,7 +9,7 @@ use crate::kind::RecordKind;
 use crate::path::{below_folders, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    Family, PackageKind, PlainFiles, Preset, PresetInfo, ReleaseRules, UpstreamLocation,
+    Family, NameDoubt, PackageKind, PlainFiles, Preset, PresetInfo, ReleaseRules, UpstreamLocation,
     order_by_key,
 };
 use crate::resource::Resource;
@@ -36,6 +36,11 @@ impl PackageKind for Go {
 
     fn is_metadata(&self, file: &str) -> bool {
         extension_of(file) != "zip"
+    }
+
+    fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
+        let has_host = begins_with_host(name) || name.contains('*');
+        if has_host { NameDoubt::about(name) } else { Some(NameDoubt::Impossible) }
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

@@ -14,9 +14,9 @@ use crate::kind::RecordKind;
 use crate::path::{file_name, parent, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
-    AddRows, Family, FetchStep, IndexInputs, OpenStored, PackageKind, PlainFiles, Preset,
-    PresetInfo, ReadDocuments, ReleaseRules, SelectError, UpstreamLocation, WantedVersion,
-    WrittenDocuments, WrittenIndex, header, order_by_key, plain_version,
+    AddRows, Family, FetchStep, IndexInputs, NameDoubt, OpenStored, PackageKind, PlainFiles,
+    Preset, PresetInfo, ReadDocuments, ReleaseRules, SelectError, UpstreamLocation, WantedVersion,
+    WrittenDocuments, WrittenIndex, header, order_by_key, plain_version, versions_in,
 };
 use crate::releases::{IndexEntry, IndexPath, IndexReader, NewRow, Search, scan_document, text_of};
 use crate::resource::Resource;
@@ -68,6 +68,15 @@ impl PackageKind for Maven {
 
     fn locks(&self) -> &'static [LockReader] {
         lock::READERS
+    }
+
+    fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
+        if !name.contains([':', '*']) {
+            return Some(NameDoubt::Impossible);
+        }
+        // Many names have the version of Scala after an underscore, or that of a standard before `api`.
+        let is_last = |end: &str| !end.contains('_') && !end.ends_with("-api");
+        versions_in(name, &['-', ':']).any(is_last).then_some(NameDoubt::HasVersion)
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

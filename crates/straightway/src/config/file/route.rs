@@ -226,6 +226,7 @@ pub(super) fn read(
     bucket::check(&mut route, table, findings);
     transport::read_tls(&mut route, table, findings);
     mirror::check(&mut route, table, findings);
+    rules::check(&route, table, findings);
     report_unused_keys(&route, table, findings);
     if !route.cache {
         report_caching_keys(table, findings);

@@ -59,3 +59,41 @@ fn a_rule_that_would_do_nothing_or_something_else_is_an_error() {
     site.run(&["reload"]);
     assert_offers(&site, OLD);
 }
+
+#[test]
+fn check_a_start_and_reload_name_the_rules_that_cannot_work() {
+    let registry = Registry::start();
+    let list = tempfile::NamedTempFile::new().unwrap();
+    let settings = |rules: &str| {
+        route("npm", &registry.origin, &format!("deny_file = '{}'\n{rules}", list.path().display()))
+    };
+    for (lines, rules, warning, in_force) in [
+        (
+            "a\n# b\nms:2.1.3\nms-2.1.3",
+            "",
+            "line 3 and 1 further line of deny_file: ms:2.1.3",
+            "3 rules",
+        ),
+        ("a", "deny = 'six-1.17.0'", "six-1.17.0 is read as a name", "2 rules"),
+        ("# none\n", "min_age = '7d'", "deny_file is empty", "1 rule"),
+        ("a@1.0.0\nb", "except = 'a'", "a in except lifts a@1.0.0 of deny_file", "3 rules"),
+        ("a@1.0.0\nms-2.1.3@*", "except = 'a@2.0.0'", "", "3 rules"),
+    ] {
+        fs::write(&list, lines).unwrap();
+        let site = Site::connected(&settings(rules));
+        let started = site.log();
+        let [check, reload] = [&["check", "node.toml"][..], &["reload"]].map(|it| site.try_run(it));
+        assert!(check.status.success() && reload.status.success(), "{check:?} {reload:?}");
+        let printed = String::from_utf8(reload.stdout).unwrap();
+        assert!(printed.contains(&format!("in force at npm: {in_force}\n")), "{printed}");
+        let [checked, reloaded] =
+            [check.stdout, reload.stderr].map(|it| String::from_utf8(it).unwrap());
+        assert_eq!(reloaded.is_empty(), warning.is_empty(), "{reloaded}");
+        for text in [started, checked, reloaded] {
+            assert!(text.contains(warning), "{warning}: {text}");
+        }
+    }
+    let site = Site::connected(&settings(""));
+    fs::write(&list, "").unwrap();
+    assert!(site.run(&["reload"]).contains("in force at npm: 0 rules"));
+}

@@ -3,8 +3,8 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 use straightway_mirrors::{ReleaseRules, parse_time};
-use straightway_proxy::route::{AgeLimit, DenyList, MinAge, NamePattern, NameRules};
-use toml::de::DeValue;
+use straightway_proxy::route::{AgeLimit, DenyList, MinAge, NamePattern, NameRules, rule_warnings};
+use toml::de::{DeTable, DeValue};
 
 use super::{Value, parse_into, read_strings};
 use crate::config::encoding;
@@ -99,6 +99,16 @@ pub(super) fn read_min_age(
     }
     if min_age.is_some() {
         edit_rules(route, |rules| rules.min_age = min_age);
+    }
+}
+
+/// Warns of the rules that cannot work. Call this once all keys of `table` are read.
+pub(super) fn check(route: &RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
+    let Some(mirror) = &route.mirror else { return };
+    for (key, warning) in mirror.rules.iter().flat_map(|it| rule_warnings(mirror.preset, it)) {
+        if let Some(value) = table.get(key) {
+            found.add_warning(&value.span(), warning);
+        }
     }
 }
 
