@@ -32,6 +32,7 @@ mod records;
 mod redact;
 mod request;
 pub mod route;
+mod rule_differences;
 mod shared;
 mod signing;
 mod store;
@@ -65,6 +66,7 @@ pub use records::{Ownership, RecordSource, RepositoryRecords, Revocation, Withdr
 pub use redact::redacted;
 pub use request::{ClientInfo, ProxyRequest, RangeClient, WARM_FOR_ANY_HOST, WARM_HEADER};
 pub use route::{Route, RouteId, Routes, reading};
+pub use rule_differences::members_with_other_rules;
 pub use signing::access_key_error;
 pub use store::attributes::is_response;
 pub use store::missed::MissedPurgeCause;

@@ -67,7 +67,7 @@ pub struct Proxy {
     pub(crate) mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
     store: ResponseStore,
-    origins: Arc<OriginService>,
+    pub(crate) origins: Arc<OriginService>,
     commit_pins: CommitPins,
 }
 
@@ -486,7 +486,8 @@ impl Proxy {
                     let store = &self.store;
                     let room_bytes = store.max_storable_bytes();
                     let slice_len = store.slice_len();
-                    Ok(json!(StripeOffer { slice_len, room_bytes, decodes_gzip: true }))
+                    let rules = self.routes.load().rule_fingerprints();
+                    Ok(json!(StripeOffer { slice_len, room_bytes, decodes_gzip: true, rules }))
                 }
                 ProxyCall::Certificate => return None,
                 ProxyCall::Revoke(revocation) => {

@@ -3,6 +3,7 @@
 //!
 //! Only purges go through the Raft log. A member removes the purged responses before it reports a purge as applied. Responses from a member
 //! that has not applied the latest purge are discarded, because they may be purged content.
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -86,6 +87,9 @@ pub(crate) struct StripeOffer {
     /// Whether the member decodes a mirror's compressed documents for the clients that need it.
     #[serde(default)]
     pub(crate) decodes_gzip: bool,
+    /// The fingerprint of each mirror's rules, by the name of its route. An earlier release states none.
+    #[serde(default)]
+    pub(crate) rules: BTreeMap<String, String>,
 }
 
 /// The proxy's view of its cluster: finds the owners of responses, calls other members and tracks purges.
@@ -259,14 +263,24 @@ impl Peers {
 
     /// Asks every other reachable member for its [`StripeOffer`]. An element is `None` if that member made no offer in time.
     pub(crate) async fn collect_offers(&self) -> Vec<Option<StripeOffer>> {
+        self.offers_by_member(OFFER_TIMEOUT).await.into_iter().map(|(_, offer)| offer).collect()
+    }
+
+    /// Like [`Self::collect_offers`], with the ID of each member.
+    pub(crate) async fn offers_by_member(
+        &self,
+        timeout: Duration,
+    ) -> Vec<(u64, Option<StripeOffer>)> {
         let members = self.cluster.others();
-        let calls = members
-            .iter()
-            .map(|member| self.cluster.ask(member.id, ProxyCall::Stripes, OFFER_TIMEOUT));
+        let calls =
+            members.iter().map(|member| self.cluster.ask(member.id, ProxyCall::Stripes, timeout));
         let replies = join_all(calls).await;
-        replies
-            .into_iter()
-            .map(|reply| serde_json::from_value(reply?).ok_or_log("a member's offer is malformed"))
+        let parse =
+            |reply| serde_json::from_value(reply).ok_or_log("a member's offer is malformed");
+        members
+            .iter()
+            .zip(replies)
+            .map(|(member, reply)| (member.id, reply.and_then(parse)))
             .collect()
     }
 

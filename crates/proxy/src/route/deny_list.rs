@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use straightway_mirrors::{Origin, Preset, find_preset};
+use straightway_mirrors::{Origin, Preset, Sha256, find_preset};
 
 use super::name_pattern::{Candidate, NamePattern};
 
@@ -21,6 +21,8 @@ pub struct DenyList {
     /// The first line that is [in doubt](NamePattern::doubt), with its number.
     pub(super) first_doubtful: Option<(usize, NamePattern)>,
     pub(super) doubtful_count: usize,
+    /// The same for all lists that deny the same, whatever their order and their reasons.
+    pub(super) fingerprint: [u8; 32],
 }
 
 impl DenyList {
@@ -39,7 +41,22 @@ impl DenyList {
             list.add(preset, origin, number, line).map_err(|message| (number, message))?;
         }
         list.literals.sort_unstable();
+        list.fingerprint = list.compute_fingerprint();
         Ok(list)
+    }
+
+    fn compute_fingerprint(&self) -> [u8; 32] {
+        let patterns: BTreeSet<_> = self.patterns.iter().map(|(it, _)| it.meaning()).collect();
+        let literals = self.literals.iter().filter_map(|line| Some(line.rsplit_once('\n')?.0));
+        let mut hasher = Sha256::new();
+        let mut previous = "";
+        for rule in literals.chain(patterns.iter().map(String::as_str)) {
+            if rule != std::mem::replace(&mut previous, rule) {
+                hasher.update(rule);
+                hasher.update([0]);
+            }
+        }
+        hasher.finalize()
     }
 
     /// The number of lines that have a rule.

@@ -30,6 +30,7 @@ mod queries;
 mod query;
 pub mod reading;
 mod refusals;
+mod rule_gaps;
 mod rule_warnings;
 mod settings;
 pub mod spelling;
@@ -40,8 +41,9 @@ pub(crate) mod traffic;
 mod transport;
 mod typed;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
@@ -74,6 +76,8 @@ pub use owners::{KeyRoute, KeyRouteResolver, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub(crate) use refusals::{FloatingVerdict, PRESENT_NAME_HEADER};
+pub(crate) use rule_gaps::RuleGap;
+use rule_gaps::RuleGaps;
 pub use rule_warnings::rule_warnings;
 pub use settings::{
     BucketKey, BucketSettings, FailoverPolicy, FieldChanges, HostHeader, MirrorSettings,
@@ -147,6 +151,8 @@ pub struct Route {
     /// Caches the access key for the route's S3 buckets, if the key comes from the environment.
     pub(crate) bucket_key: AccessKeyCache,
     pub(crate) traffic: Arc<traffic::RouteTraffic>,
+    pub(crate) rule_gaps: RuleGaps,
+    rule_fingerprint: OnceLock<String>,
 }
 
 /// An origin's host and base path. They replace the client's `Host` and the route's path prefix in requests to that origin.
@@ -211,6 +217,16 @@ impl Routes {
         let has_path_rules =
             max_prefix_len > 0 || all.iter().any(|route| route.rewrites_path_prefix());
         Self { all, table_id, max_prefix_len, has_path_rules, names }
+    }
+
+    /// The [fingerprint](NameRules::fingerprint) of each mirror's rules, by the name of its route.
+    pub(crate) fn rule_fingerprints(&self) -> BTreeMap<String, String> {
+        let mirrors = self.all.iter().filter(|route| route.settings.mirror.is_some());
+        let fingerprint = |route: &Route| {
+            let compute = || route.rules().unwrap_or(&NameRules::default()).fingerprint();
+            route.rule_fingerprint.get_or_init(compute).clone()
+        };
+        mirrors.map(|route| (route.name.to_string(), fingerprint(route))).collect()
     }
 
     /// Whether the routes already use the saved cache key prefixes in `keys`, so that applying them would change nothing. `keys[i]` belongs
@@ -320,6 +336,8 @@ impl Route {
             key_prefix,
             inherited_keys: None,
             traffic: Arc::default(),
+            rule_gaps: RuleGaps::default(),
+            rule_fingerprint: OnceLock::new(),
             neighbours: Neighbours::default(),
             warned_servers: parking_lot::Mutex::default(),
             probe_state: parking_lot::Mutex::default(),

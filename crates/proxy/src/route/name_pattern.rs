@@ -142,6 +142,12 @@ impl NamePattern {
         self.name.split_once(WILDCARD_PLACEHOLDER).map(|(prefix, _)| prefix)
     }
 
+    /// A text that two patterns share if they differ only in their spelling.
+    pub(super) fn meaning(&self) -> String {
+        let place = if self.is_at_origin { "origin" } else { "" };
+        [&*self.name, self.version.as_deref().unwrap_or_default(), place].join("\n")
+    }
+
     /// Like [`Self::matches`]. On another host, `CHANNEL/PACKAGE` also covers that package in all folders, because any of them may hold
     /// the channel's files. `CHANNEL/*` does not, or it would deny the files of all other channels.
     pub(super) fn denies(&self, candidate: &Candidate<'_>) -> bool {

@@ -1,8 +1,11 @@
 //! [`NameRules`]: a mirror's settings that decide which repositories and versions it serves, and which ones it asks its service for.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use straightway_mirrors::Preset;
+use data_encoding::HEXLOWER;
+use serde_json::json;
+use straightway_mirrors::{Preset, Sha256};
 
 use super::deny_list::DenyList;
 use super::name_pattern::{Candidate, NamePattern};
@@ -52,6 +55,22 @@ impl NameRules {
         let patterns = self.allow.iter().flatten().chain(&self.deny).chain(&self.except);
         let lines = self.deny_list.as_ref().map_or(0, |list| list.len());
         patterns.count() + lines + usize::from(self.min_age.is_some())
+    }
+
+    /// The same for all rules that decide the same, whatever their order and their spelling. Members of other releases compare it.
+    pub(crate) fn fingerprint(&self) -> String {
+        let meanings = |patterns: &[NamePattern]| -> BTreeSet<_> {
+            patterns.iter().map(NamePattern::meaning).collect()
+        };
+        let min_age = self.min_age.as_ref().map(|min_age| match min_age.limit {
+            AgeLimit::Within(age) => ("within", age.as_secs()),
+            AgeLimit::Since(time_ms) => ("since", time_ms),
+        });
+        let list =
+            self.deny_list.as_ref().filter(|list| list.len() > 0).map(|list| list.fingerprint);
+        let lists = [&self.deny, &self.except, &self.own].map(|patterns| meanings(patterns));
+        let text = json!([self.allow.as_deref().map(meanings), lists, list, min_age]).to_string();
+        HEXLOWER.encode(&Sha256::digest(text)[..16])
     }
 
     pub(super) fn reserves(&self, preset: &dyn Preset, repository: &str) -> bool {

@@ -80,6 +80,12 @@ impl Route {
         Some(mirror.rules.as_ref()?.of_package(mirror.preset, repository, true))
     }
 
+    /// Says where the rules have turned out not to work with the service, and what the operator can do.
+    #[doc(hidden)]
+    pub fn gaps_of_rules(&self) -> Vec<String> {
+        self.rule_gaps.messages(self.name())
+    }
+
     pub(crate) fn rules(&self) -> Option<&NameRules> {
         self.settings.mirror.as_ref()?.rules.as_ref()
     }

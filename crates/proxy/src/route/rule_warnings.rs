@@ -152,4 +152,16 @@ mod tests {
             assert!(found.iter().all(|(_, text)| text.contains(lifted)), "{found:?}");
         }
     }
+
+    #[test]
+    fn only_what_rules_decide_changes_their_fingerprint() {
+        let fingerprint = |lines, exceptions| rules("pypi", lines, exceptions).fingerprint();
+        let first = fingerprint("a==1.0 b c*", "d e");
+        assert_eq!(first, fingerprint("C* b#why A@1.0.0 b", "E d"));
+        for (lines, exceptions) in
+            [("a==1.1 b c*", "d e"), ("a==1.0 b", "d e"), ("a==1.0 b c*", "d")]
+        {
+            assert_ne!(first, fingerprint(lines, exceptions), "{lines} {exceptions}");
+        }
+    }
 }

@@ -58,14 +58,14 @@ static RESOURCES: &[Resource] = resources! {
     "/" { Read, Open => dashboard::file(call.request.uri().path()).ok_or_else(unknown_resource); }
     "/api" { Read, Open => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", index_text().into())); }
     /// statistics for Prometheus
-    "/metrics" { Read, Monitor => render_metrics(&call.node, call.headers()); }
+    "/metrics" { Read, Monitor => render_metrics(&call.node, call.headers()).await; }
     /// 200 while the process runs
     "/health/live" { Read, Monitor => Ok(answer_liveness()); }
     /// 200 while the node takes requests; 503 while it starts or drains, has lost its cache file, or has no
     /// serve lease in its cluster
     "/health/ready" { Read, Monitor => answer_readiness(&call.node); }
     /// statistics as JSON, or some of them in rkyv (Accept: application/rkyv)
-    "/api/stats" { Read, Open => answer_stats(&call.node, call.headers()); }
+    "/api/stats" { Read, Open => answer_stats(&call.node, call.headers()).await; }
     /// the figures of the last day as JSON: ?range_s=
     "/api/history" { Read, Open => json_response(&call.history.answer(&call.node, call.query())?); }
     /// the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=, ?prefix=
@@ -338,8 +338,11 @@ fn answer_readiness(node: &NodeState) -> Result<Response<AdminBody>, Problem> {
     }
 }
 
-fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AdminBody>, Problem> {
-    let rendered = metrics::render(StatsSnapshot::capture(node), headers);
+async fn render_metrics(
+    node: &NodeState,
+    headers: &HeaderMap,
+) -> Result<Response<AdminBody>, Problem> {
+    let rendered = metrics::render(StatsSnapshot::capture_with_members(node).await, headers);
     let (content_type, body) = rendered.map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written")
     })?;
@@ -347,9 +350,12 @@ fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Admi
 }
 
 /// Handles `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
-fn answer_stats(node: &NodeState, headers: &HeaderMap) -> Result<Response<AdminBody>, Problem> {
+async fn answer_stats(
+    node: &NodeState,
+    headers: &HeaderMap,
+) -> Result<Response<AdminBody>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    let snapshot = StatsSnapshot::capture(node);
+    let snapshot = StatsSnapshot::capture_with_members(node).await;
     if node.feed.fallback().negotiate_accept(accept) == Encoding::Json {
         return json_response(&snapshot.to_json());
     }

@@ -49,6 +49,7 @@ pub(crate) enum ReasonKind {
     Ledger,
     Room,
     Spool,
+    Rules,
 }
 
 /// One reason why a node is degraded or failing.
@@ -88,6 +89,8 @@ pub(super) struct HealthInputs<'a> {
     pub(super) origins: &'a [OriginStats],
     /// A variable such as `HTTPS_PROXY` that is set, although no route has an outgoing proxy.
     pub(super) ignored_proxy_variable: Option<&'static str>,
+    /// What keeps the rules of a route from working, after the name of that route.
+    pub(super) rule_gaps: &'a [(String, String)],
     pub(super) cluster: Option<&'a ClusterHealthInputs>,
 }
 
@@ -120,7 +123,7 @@ impl HealthStatus {
 
 impl ReasonKind {
     /// All kinds, with their names.
-    pub(crate) const ALL: [(Self, &str); 14] = [
+    pub(crate) const ALL: [(Self, &str); 15] = [
         (Self::Draining, "draining"),
         (Self::Disk, "disk"),
         (Self::Leader, "leader"),
@@ -135,6 +138,7 @@ impl ReasonKind {
         (Self::Ledger, "ledger"),
         (Self::Room, "room"),
         (Self::Spool, "spool"),
+        (Self::Rules, "rules"),
     ];
 }
 
@@ -184,8 +188,22 @@ impl Health {
                 );
             }
         }
+        for (route, text) in signs.rule_gaps {
+            health.add(HealthStatus::Degraded, ReasonKind::Rules, route, text);
+        }
         health.reasons.sort_by_key(|reason| std::cmp::Reverse(reason.status));
         health
+    }
+
+    /// Adds that the `members` have other rules for `route` than this one. Only asking them shows that.
+    pub(super) fn add_other_rules(&mut self, route: &str, members: &[u64]) {
+        let noun = if members.len() == 1 { "member" } else { "members" };
+        let ids = members.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        let text = format!(
+            "the rules for {route} differ at {noun} {ids}, so what a client gets depends on whom it asks; give all members the same \
+             rules and deny_file, and reload each"
+        );
+        self.add(HealthStatus::Degraded, ReasonKind::Rules, route, &text);
     }
 
     /// Returns the overall status, which is determined by the most severe problem.
@@ -464,6 +482,7 @@ mod tests {
             is_in_doubt: false,
             origins: &[],
             ignored_proxy_variable: None,
+            rule_gaps: &[],
             cluster: None,
         };
         let cluster = |has_leader, has_lease, silent| ClusterHealthInputs {

@@ -1,12 +1,15 @@
 //! The table of all statistics: name, unit, kind, meaning, and the source of the value.
 //!
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
 use straightway_buffer::{CopyStats, PoolStats};
 use straightway_cache::{CacheInfo, CacheStats, DiskReport, MemoryStats, Presence, ZeroCopyStats};
 use straightway_cluster::{Cluster, Metrics, PeerMetrics};
 use straightway_codec::optimizer::Plan;
 use straightway_codec::{SerializationOptimizer, TypeStats};
+use straightway_proxy::members_with_other_rules;
 
 use self::cache::KeepStats;
 use super::cache_watch::first_lost_presence;
@@ -274,8 +277,22 @@ impl StatsSnapshot {
             error_counts: node.recent_errors.sample(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
             ignored_proxy_variable: health::ignored_proxy_variable(node),
+            rule_gaps: &health::rule_gaps(node),
             cluster: snapshot.cluster.as_ref().map(ClusterHealthInputs::from).as_ref(),
         });
+        snapshot
+    }
+
+    /// Like [`Self::capture`], but first asks the other members for their rules.
+    pub(crate) async fn capture_with_members(node: &NodeState) -> Self {
+        let differences = match node.proxy() {
+            Some(proxy) => members_with_other_rules(proxy).await,
+            None => BTreeMap::new(),
+        };
+        let mut snapshot = Self::capture(node);
+        for (route, members) in differences {
+            snapshot.health.add_other_rules(&route, &members);
+        }
         snapshot
     }
 

@@ -135,3 +135,23 @@ fn all_members_warn_before_the_cluster_refuses_a_release() {
     }
     (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
 }
+
+#[test]
+fn health_names_the_members_whose_rules_differ() {
+    let service = Origin::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let route = format!("[[route]]\nmirror = 'npm'\norigin = '{}'\n", service.url());
+    std::fs::write(&file, &route).unwrap();
+    let nodes = Nodes::start_with(2, &["--config", file.path().to_str().unwrap()]);
+    std::fs::write(&file, route + "deny = 'demo@1.1.0'").unwrap();
+    assert!(nodes.cli(0, &["reload"]).status.success());
+    for at in 0..2 {
+        wait_for_verdict(&nodes, at, "degraded", &["rules"]);
+        let expected = format!("npm differ at member {},", nodes.id(1 - at));
+        nodes.wait_for("the name", |nodes| {
+            nodes.stats(at)["health"].to_string().contains(&expected)
+        });
+    }
+    assert!(nodes.cli(1, &["reload"]).status.success());
+    (0..2).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
+}

@@ -42,3 +42,12 @@ pub(super) fn ignored_proxy_variable(node: &NodeState) -> Option<&'static str> {
         .into_iter()
         .find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
+
+/// Returns the input [`HealthInputs::rule_gaps`](health::HealthInputs::rule_gaps).
+pub(super) fn rule_gaps(node: &NodeState) -> Vec<(String, String)> {
+    let mut gaps = Vec::new();
+    for route in node.proxy().map(|proxy| proxy.routes.load()).iter().flat_map(|it| it.iter()) {
+        gaps.extend(route.gaps_of_rules().into_iter().map(|gap| (route.name().to_string(), gap)));
+    }
+    gaps
+}

@@ -1,7 +1,7 @@
 //! Each kind refuses a denied version on every ordinary way to it, and serves the others there. A new kind joins [`SAMPLES`].
 use straightway_mirrors::PRESETS;
 
-use super::route;
+use super::{health_of_rules, route};
 use crate::origins::site::Site;
 use crate::origins::{Origin, Reply};
 
@@ -161,5 +161,20 @@ fn no_document_below_a_folder_leads_npm_past_the_rules() {
     let site = Site::connected(&route("npm", &service, "deny = ['m@1.1.0', '@acme/m@1.1.0']"));
     for (name, status) in [("m", 403), ("@acme%2fm", 403), ("other", 200), ("@other%2fm", 200)] {
         assert_eq!(site.get(&format!("/npm/repository/proxy/{name}")).status, status, "{name}");
+    }
+}
+
+#[test]
+fn health_names_a_channel_whose_files_pass_the_node() {
+    let files = Origin::start();
+    let index = format!(r#"{{"info":{{"base_url":"{}/pool/"}},"packages":{{}}}}"#, files.url());
+    let channel = Origin::answering(move |_| Reply::ok(index.clone()));
+    let hosts = format!("deny = 'm@1.1'\nallow_hosts = ['{}']", files.url());
+    for (rules, reason_count) in [("", 0), ("deny = 'm@1.1'", 1), (&hosts, 0)] {
+        let site = Site::connected(&route("conda", &channel, rules));
+        assert_eq!(site.get("/conda/team/noarch/repodata.json").status, 200);
+        let reasons = health_of_rules(&site);
+        assert_eq!(reasons.len(), reason_count, "{rules}: {reasons:?}");
+        assert!(reasons.iter().all(|text| text.contains("allow_hosts")), "{reasons:?}");
     }
 }

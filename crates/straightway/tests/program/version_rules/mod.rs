@@ -71,6 +71,13 @@ fn route(kind: &str, service: &Origin, rules: &str) -> String {
     format!("[[route]]\nmirror = '{kind}'\norigin = '{}'\n{rules}\n# more rules\n", service.url())
 }
 
+/// The texts of the reasons of health that are about rules.
+fn health_of_rules(site: &Site) -> Vec<String> {
+    let stats: Value = serde_json::from_slice(&site.try_run(&["stat", "--json"]).stdout).unwrap();
+    let reasons = stats["health"]["reasons"].as_array().unwrap().iter();
+    reasons.filter(|it| it["kind"] == "rules").map(|it| it["text"].to_string()).collect()
+}
+
 fn add_rules(site: &Site, rules: &str) {
     site.edit_settings(|settings| settings.replace("# more rules", rules));
     site.run(&["reload"]);
@@ -322,6 +329,28 @@ fn the_age_spares_kept_and_own_versions_and_a_denial_does_not() {
     site.edit_settings(|settings| settings.replace("*@1.1.0", "other"));
     site.run(&["reload"]);
     site.run(&["verify", "npm:demo@1.1.0", "npm:acme@1.1.0"]);
+}
+
+#[test]
+fn health_names_an_index_without_dates_until_the_rules_spare_it() {
+    let registry = Registry::start();
+    registry.publish("undated", "1.0.0", None);
+    registry.publish("demo", "1.0.1", None);
+    for path in ["/pypi/simple/undated/", &format!("/pypi{}", wheel("undated", "1.0.0"))] {
+        let site = Site::connected(&registry.routes(WEEK));
+        site.get("/pypi/simple/demo/");
+        assert_eq!(health_of_rules(&site), [""; 0], "one release without a date");
+        site.get(path);
+        let reasons = health_of_rules(&site);
+        assert!(
+            reasons[0].contains("pypi states no dates") && !reasons[0].contains("undated"),
+            "{reasons:?}"
+        );
+        assert!(site.log().contains("simple/undated/"));
+        add_rules(&site, "except = 'undated'");
+        assert_eq!(site.get(path).status, 200);
+        assert_eq!(health_of_rules(&site), [""; 0]);
+    }
 }
 
 #[test]

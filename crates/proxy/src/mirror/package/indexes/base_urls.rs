@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, Uri};
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{IndexRelations, Preset, RepodataFormat, RepodataRewriter};
 use tokio::sync::Semaphore;
@@ -26,7 +26,7 @@ use crate::mirror::responses::ResponseDependencies;
 use crate::mirror::server_handle::Stage;
 use crate::request::mirrored::set_header;
 use crate::request::{ClientInfo, ProxyRequest};
-use crate::route::{FileListing, LifetimeRule, LocatedResource};
+use crate::route::{FileListing, LifetimeRule, LocatedResource, RuleGap};
 use crate::upstream::OriginError;
 
 /// Limits how many decoders of the process hold a large window.
@@ -106,7 +106,17 @@ async fn rewrite(
     let rewriter = RepodataRewriter::new(
         format,
         &prefix,
-        &|base_url| map(base_url, url_for_packages(request)),
+        &|base_url| {
+            let new_url = map(base_url, url_for_packages(request));
+            if new_url.is_none()
+                && request.route.has_denials()
+                && let Ok(url) = base_url.parse::<Uri>()
+                && let Some(host) = url.host()
+            {
+                request.route.rule_gaps.note(RuleGap::DirectDownload, request.route.name(), host);
+            }
+            new_url
+        },
         &|base_url| map(base_url, url_for_shards(request)),
     );
     let new_urls = new_urls.into_inner();

@@ -6,7 +6,7 @@ use http::header::{
     AGE, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_MODIFIED_SINCE, IF_NONE_MATCH,
 };
 use http::{HeaderValue, Method, StatusCode};
-use straightway_mirrors::ReleaseTable;
+use straightway_mirrors::{ReleaseDate, ReleaseTable};
 
 use super::RuledRequest;
 use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
@@ -22,7 +22,7 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
-use crate::route::{FileListing, LifetimeRule, MirrorRouting};
+use crate::route::{FileListing, LifetimeRule, MirrorRouting, RuleGap};
 use crate::upstream::OriginError;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -99,6 +99,14 @@ impl RuledRequest<'_> {
                 return Ok(list);
             }
             rule = LifetimeRule::Since(now_ms() + 1);
+        }
+    }
+
+    /// Tells health if `list`, the page at `path` of which a release was refused for lack of a date, has no dates at all.
+    pub(super) fn note_if_undated(&self, path: &str, list: &ReleaseTable) {
+        if !list.entries().any(|row| matches!(list.date_of(row.name()), ReleaseDate::At(_))) {
+            let route = &self.client.route;
+            route.rule_gaps.note(RuleGap::UndatedPage, route.name(), path);
         }
     }
 

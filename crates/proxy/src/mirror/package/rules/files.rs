@@ -88,6 +88,9 @@ impl RuledRequest<'_> {
         for path in paths.iter().filter(|_| !self.is_dry_run()) {
             match timeout(patience, self.dated_list(path, &[entry])).await {
                 Ok(Ok(dated)) if dated.knows(entry) => {
+                    if verdict(dated.date_of(entry), &[]).0.is_err() {
+                        self.note_if_undated(path, &dated);
+                    }
                     known = Some(dated);
                     break;
                 }

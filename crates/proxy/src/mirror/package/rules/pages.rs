@@ -237,11 +237,13 @@ impl RuledRequest<'_> {
             }
         }
         let entry_count = entries.len();
+        let mut lacks_date = false;
         let mut refusals = Refusals { messages: BTreeMap::new(), expires_ms: u64::MAX };
         for (name, version, date, binaries, needs_date) in entries {
             let date = dated.as_ref().filter(|_| needs_date).map(|it| it.date_of(name)).or(date);
             let release = Release { version: Some(&version), date, binaries: &binaries };
             if let Err(refusal) = self.rules.judge(release, now_ms) {
+                lacks_date |= refusal.end == RefusalEnd::Date;
                 let end_ms = match refusal.end {
                     RefusalEnd::Never => u64::MAX,
                     RefusalEnd::At(end_ms) => end_ms,
@@ -251,6 +253,9 @@ impl RuledRequest<'_> {
                 refusals.messages.insert(name.to_owned(), refusal.message);
             }
             tokio::task::coop::consume_budget().await;
+        }
+        if lacks_date && failure.is_none() && !is_outage {
+            self.note_if_undated(path, dated.as_deref().unwrap_or(list));
         }
         // Clients retry after a failure. Kept versions must be served in spite of it.
         let is_useless = refusals.messages.len() == entry_count && !self.client.is_offline();
