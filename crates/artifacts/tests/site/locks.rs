@@ -44,6 +44,10 @@ enum Step {
     /// A client downloads the version.
     Pull(Pick, Package),
     Withdraw(Package),
+    /// GitHub has other bytes for a kept asset, until its next release.
+    Replace(Package),
+    /// The operator denies the version, and lifts that again.
+    Deny(Package),
     /// The member stays down if the others are a majority.
     Kill(Pick),
     Return(CatchUp),
@@ -95,7 +99,7 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
     let step = |number| {
         let pick = random.one_of(&[0, 1, 2, 3]);
         let [version, other] = [(); 2].map(|()| Package(kind, random.one_of(&[0, 1, 2])));
-        match random.below(if number < 2 { 4 } else { 15 }) {
+        match random.below(if number < 2 { 4 } else { 17 }) {
             0..3 if !is_offline => Step::Keep(pick, version),
             0..3 => Step::ImportBoth(pick, version, other),
             3 => Step::Import(pick, version),
@@ -107,7 +111,9 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
             10 | 11 => Step::Kill(pick),
             12 => Step::Return(random.one_of(&[CatchUp::ByLog, CatchUp::BySnapshot])),
             13 => Step::Restart,
-            _ => Step::Flood,
+            14 => Step::Flood,
+            15 if kind == LockKind::GitHub && !is_offline => Step::Replace(version),
+            _ => Step::Deny(version),
         }
     };
     (setup, (0..8).map(step).chain([Step::Return(CatchUp::ByLog)]).collect())
@@ -178,6 +184,8 @@ impl Run {
                 self.kind.publish(&self.site.service, &self.withdrawn);
                 self.site.timeline.pass(2 * NAME_LIFETIME);
             }
+            Step::Replace(version) => self.replace_for_a_while(version)?,
+            Step::Deny(version) => self.deny_for_a_while(version)?,
             Step::Kill(pick) => {
                 let index = self.site.pick_present(pick);
                 let stays_down = self.site.can_spare_member();
@@ -249,6 +257,69 @@ impl Run {
         )?;
         self.holds.retain(|(version, _)| is_kept(version));
         Ok(())
+    }
+
+    /// Checks that clients of all members at once get the service's bytes while it answers, and the kept ones in an outage.
+    fn replace_for_a_while(&mut self, version: Package) -> Result<(), Violation> {
+        if !self.kept().contains(&version) || self.withdrawn.contains(&version) {
+            return Ok(());
+        }
+        let (path, kept) = version.files().pop().expect("an asset");
+        let path = self.kind.root() + &path;
+        let current = Bytes::from(kept.repeat(2));
+        self.site.service.state().documents.get_mut(&path).expect("an asset").bytes =
+            current.clone();
+        self.site.timeline.pass(2 * NAME_LIFETIME);
+        for (is_down, expected) in [(false, &current), (false, &current), (true, &kept)] {
+            self.site.service.state().is_down = is_down;
+            let begin = |pick| {
+                let path = path.clone();
+                self.spawn(pick, |node| async move { Ok(node.download_at(&path).await) })
+            };
+            for download in (0..=self.site.present().len()).map(begin).collect::<Vec<_>>() {
+                let body = self.end(download)?;
+                Invariant::KeptIsServed.demand(
+                    body.as_deref() == Ok(expected),
+                    format_args!(
+                        "{path} has {:?} bytes, down: {is_down}",
+                        body.as_ref().map(Vec::len)
+                    ),
+                )?;
+            }
+        }
+        self.site.service.state().is_down = false;
+        self.kind.publish(&self.site.service, &self.withdrawn);
+        self.site.timeline.pass(AFTERMATH);
+        Ok(())
+    }
+
+    /// Checks that the denial takes `denied` from what each member serves and lists, and nothing else.
+    fn deny_for_a_while(&mut self, denied: Package) -> Result<(), Violation> {
+        let views = |run: &Self, wanted: &BTreeSet<Package>| -> Result<Vec<_>, Violation> {
+            (0..run.site.present().len()).map(|pick| run.view(pick, wanted.clone())).collect()
+        };
+        let mut wanted = self.kept();
+        let views_before = views(self, &wanted)?;
+        self.site.edits.insert(Setting::DenyLocked(denied));
+        self.site.activate(Activation::Reload)?;
+        wanted.insert(denied);
+        for (mut expected, view) in views_before.into_iter().zip(views(self, &wanted)?) {
+            expected.served.remove(&denied);
+            if matches!(self.kind, LockKind::Cargo | LockKind::Go | LockKind::Maven) {
+                expected.listed.remove(&denied);
+            }
+            // The `go.mod` stays served.
+            let has_open_file = self.kind == LockKind::Go;
+            let agrees = view.has_companion || !expected.has_companion || view.listed.is_empty();
+            Invariant::ViewsAgree.demand(
+                (&view.served, &view.listed) == (&expected.served, &expected.listed)
+                    && (!view.partly_served.contains(&denied) || has_open_file)
+                    && agrees,
+                format_args!("without {denied:?}, a member has {view:?} and not {expected:?}"),
+            )?;
+        }
+        self.site.edits.remove(&Setting::DenyLocked(denied));
+        Ok(self.site.activate(Activation::Reload)?)
     }
 
     fn kept_names(&self, pick: Pick) -> Result<Vec<String>, Violation> {

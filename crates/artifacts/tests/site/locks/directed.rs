@@ -66,6 +66,29 @@ fn a_written_index_is_made_once_for_each_change() {
 }
 
 #[test]
+fn a_changed_asset_leaves_the_kept_one_for_outages() {
+    let _alone = ONE_TEST.lock();
+    let [kept, imported] = [0, 1].map(|number| Package(LockKind::GitHub, number));
+    prepare_bundles(LockKind::GitHub);
+    for members in [1, 4] {
+        let mut run = Run::start(LockKind::GitHub, connected_site(members));
+        run.passes(&[Step::Keep(0, kept), Step::Import(1, imported), Step::Replace(kept)]);
+        run.passes(&[Step::Kill(1), Step::Replace(imported), Step::Flood, Step::Replace(kept)]);
+    }
+}
+
+#[test]
+fn a_denial_takes_only_its_version_from_each_member() {
+    for_each_kind(|kind, [old, new, _]| {
+        prepare_bundles(kind);
+        let mut near = Run::start(kind, connected_site(2));
+        near.passes(&[Step::Keep(0, new), Step::Deny(new), Step::Withdraw(old), Step::Deny(old)]);
+        let mut far = Run::start(kind, offline_site(1));
+        far.passes(&[Step::ImportBoth(0, old, new), Step::Deny(new)]);
+    });
+}
+
+#[test]
 fn a_lock_with_a_wrong_hash_keeps_nothing() {
     for_each_kind(|kind, [right, wrong, other]| {
         let Some((hash, other_hash)) = wrong.locked_hash().zip(other.locked_hash()) else { return };

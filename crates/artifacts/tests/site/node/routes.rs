@@ -81,9 +81,17 @@ impl MirrorSettings {
         route.offline = self.is_offline;
         route.policy.default_lifetime = Some(NAME_LIFETIME);
         route.policy.not_found_lifetime = None;
-        // The patterns of the other settings are no names of those kinds.
-        for setting in self.edits.iter().filter(|setting| **setting != Setting::LockMirrors) {
-            self.edit(&mut route, kind, *setting);
+        for setting in &self.edits {
+            match setting {
+                Setting::DenyLocked(version) if version.0.preset() == kind => {
+                    let rule = route.version_pattern(&version.name()).expect("a pattern");
+                    let mirror = route.mirror.as_mut().expect("a mirror");
+                    mirror.rules.get_or_insert_default().deny.push(rule);
+                }
+                // The patterns of the other settings are no names of those kinds.
+                Setting::LockMirrors | Setting::DenyLocked(_) => {}
+                _ => self.edit(&mut route, kind, *setting),
+            }
         }
         route
     }
@@ -171,6 +179,7 @@ impl MirrorSettings {
             Setting::Path
             | Setting::XetFrom
             | Setting::DenyVersions
+            | Setting::DenyLocked(_)
             | Setting::MinAge
             | Setting::FurtherOrigin
             | Setting::NoRoute

@@ -1,4 +1,5 @@
 //! [`Setting`]: the keys of a mirror's route that an operator edits.
+use crate::world::packages::Package;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Setting {
@@ -42,6 +43,8 @@ pub(crate) enum Setting {
     DenyVersions,
     /// Every version of the service is too young.
     MinAge,
+    /// One version at its mirror among [`Self::LockMirrors`].
+    DenyLocked(Package),
 }
 
 impl Setting {
