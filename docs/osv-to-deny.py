@@ -108,14 +108,20 @@ def entries(ecosystem: Ecosystem, record_id: str, affected: dict[str, Any]) -> I
         warn(record_id, name, "left out", "invalid name")
         return
     ranges = list_at(affected, "ranges")
-    if any(map(covers_all, ranges)):
+    # GitHub states the end of a range here if it knows no fixed version, as in "< 1.0.3".
+    end = (affected.get("database_specific") or {}).get("last_known_affected_version_range")
+    if not end and any(map(covers_all, ranges)):
         yield f"{name}@*" if fits(NAME_WITH_VERSION, name) else name
         return
     versions = list(list_at(affected, "versions"))
+    if end:
+        warn(record_id, name, "a range may have more versions, and ends at", end)
+        if end.startswith("<="):
+            versions.append(end[2:].strip())
     for version_range in ranges:
         known, is_complete = known_versions(version_range)
         versions += known
-        if not is_complete:
+        if not is_complete and not end:
             warn(record_id, name, "a range may have more versions", version_range.get("events"))
     if not versions:
         warn(record_id, name, "left out", "no version is named")

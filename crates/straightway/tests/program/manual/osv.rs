@@ -104,6 +104,18 @@ fn only_a_range_from_zero_without_an_end_denies_the_whole_name() {
 }
 
 #[test]
+fn a_range_also_ends_at_the_last_version_that_is_known_to_be_affected() {
+    let records = [("a", "< 1.0.3"), ("b", "<= 1.0.3")].map(|(name, end)| {
+        let mut affected = range("introduced=0");
+        affected["database_specific"] = json!({ "last_known_affected_version_range": end });
+        malware("npm", name, affected)
+    });
+    let run = Conversion::of("npm", &records);
+    assert_eq!(run.entries("npm"), ["b@1.0.3"]);
+    assert!(run.warns_of("b") && run.errors.contains("\"< 1.0.3\""), "{}", run.errors);
+}
+
+#[test]
 fn the_versions_and_ranges_of_current_malware_in_the_ecosystem_count() {
     let mut both = range("introduced=3.0.0 last_affected=3.0.0");
     both["versions"] = json!(["1.0.0", "2.0.0-rc.1"]);
