@@ -1,5 +1,5 @@
 //! Applies [`NameRules`] to each repository that a service could take one upstream path to belong to.
-use straightway_mirrors::{Preset, UpstreamLocation};
+use straightway_mirrors::{Preset, RequestedArtifact, UpstreamLocation};
 
 use super::judge::Release;
 use super::name_pattern::Candidate;
@@ -25,7 +25,11 @@ impl NameRules {
         preset: &dyn Preset,
         place: &UpstreamLocation,
     ) -> Option<String> {
-        possible_releases(preset, place).find_map(|(name, _)| {
+        // Only denials count the other subjects, and those have judged an exact version already.
+        let others = other_subjects(preset, place).filter(|subject| {
+            subject.version.as_ref().is_none_or(|version| preset.version_keys(version).is_empty())
+        });
+        possible_names(preset, place).chain(others.map(|it| it.repository)).find_map(|name| {
             self.of_package(preset, &name, place.host.is_none()).refusal_of_unknown_version()
         })
     }
@@ -82,9 +86,15 @@ fn possible_releases(
         if is_spared { None } else { subject.version }
     };
     let version = [place].into_iter().chain(&trimmed).find_map(version_at);
-    let others = preset.other_subjects(trimmed.as_ref().unwrap_or(place)).into_iter();
     let named = possible_names(preset, place).map(move |name| (name, version.clone()));
-    named.chain(others.map(|subject| (subject.repository, subject.version)))
+    named.chain(other_subjects(preset, place).map(|subject| (subject.repository, subject.version)))
+}
+
+fn other_subjects(
+    preset: &dyn Preset,
+    place: &UpstreamLocation,
+) -> impl Iterator<Item = RequestedArtifact> + use<> {
+    preset.other_subjects(without_slash(place).as_ref().unwrap_or(place)).into_iter()
 }
 
 /// Returns each repository that a service could take `place` to belong to.

@@ -29,7 +29,7 @@ impl RuleGap {
                 "an index of the mirror {route} states no dates, so min_age refuses its releases; list its packages in except, or give it a route without min_age"
             ),
             Self::DirectDownload => format!(
-                "an index of the mirror {route} sends clients to another host, where deny and deny_file do not hold; add that host to allow_hosts, and let clients send the node's token as a bearer token"
+                "an index of the mirror {route} sends clients to another host, where deny and deny_file do not hold; let clients send the node's token as a bearer token, and give base_url no query"
             ),
         }
     }

@@ -145,6 +145,8 @@ impl Preset for Conda {
         let path = percent_decode(&location.path);
         let mut segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let file = segments.pop()?;
+        // Below an index's path, the node redirects to its base URL.
+        segments.pop_if(|folder| self.repodata_format(folder).is_some());
         let platform = segments.pop().unwrap_or_default();
         let PackageFileName { package, version, .. } = PackageFileName::parse(file)?;
         let channel = match &segments[..] {

@@ -11,7 +11,8 @@ impl ReleaseRules for IndexRules {
     }
 
     fn may_bring_file(&self, path: &str) -> bool {
-        path.contains("/download")
+        // The first four segments end with the crate's name or version.
+        path.split('/').skip(4).any(|segment| segment.starts_with("download"))
     }
 
     fn refusal_of_page<'a>(&self, messages: &'a BTreeMap<String, String>) -> Option<&'a String> {

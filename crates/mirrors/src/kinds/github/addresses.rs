@@ -1,7 +1,7 @@
 //! All addresses at which GitHub serves the files of a tag, so that a denial of the tag holds at each.
 use super::paths::repository_named;
 use crate::path::{MAX_FOLDERS, percent_decode};
-use crate::preset::UpstreamLocation;
+use crate::preset::{UpstreamLocation, versions_in};
 use crate::subject::RequestedArtifact;
 
 /// The folders of a repository that are followed by a tag.
@@ -25,6 +25,7 @@ pub(super) fn tagged_sources(location: &UpstreamLocation) -> Vec<RequestedArtifa
     let path = percent_decode(&location.path);
     let segments: Vec<_> = path.split('/').collect();
     let mut subjects = Vec::new();
+    let mut has_tag_folder = false;
     for depth in 0..=MAX_FOLDERS {
         let Some([owner, name, rest @ ..]) = segments.get(depth..) else { break };
         let after_folder = match rest {
@@ -33,8 +34,11 @@ pub(super) fn tagged_sources(location: &UpstreamLocation) -> Vec<RequestedArtifa
             [folder, after @ ..] if TAG_FOLDERS.contains(folder) => after,
             _ => &[],
         };
+        has_tag_folder |= !after_folder.is_empty();
         // The host of raw files has the tag right after the name.
-        let after_name = if depth == 0 { rest } else { &[] };
+        let may_be_raw =
+            depth == 0 || location.host.is_none() && !has_tag_folder && is_file_of_tag(rest);
+        let after_name = if may_be_raw { rest } else { &[] };
         let name = format!("{owner}/{}", name.strip_suffix(".git").unwrap_or(name));
         let Some(repository) = repository_named(&name.to_ascii_lowercase()) else { continue };
         let tags = tags_at_start(after_folder).chain(tags_at_start(after_name));
@@ -43,6 +47,16 @@ pub(super) fn tagged_sources(location: &UpstreamLocation) -> Vec<RequestedArtifa
         );
     }
     subjects
+}
+
+/// Whether `segments` clearly are a tag and a file. If any counted, each folder would pass for a repository, and the denial of an owner
+/// would refuse all that have its name.
+fn is_file_of_tag(segments: &[&str]) -> bool {
+    match segments {
+        ["refs", "tags", _, _, ..] => true,
+        [tag, _, ..] => versions_in(&format!("-{tag}"), &['-']).next().is_some(),
+        _ => false,
+    }
 }
 
 fn tags_at_start(segments: &[&str]) -> impl Iterator<Item = String> {

@@ -9,6 +9,8 @@ pub(super) const METADATA: &str = "maven-metadata.xml";
 const COMMON_DOMAINS: [&str; 4] = ["com", "io", "net", "org"];
 /// The others that begin groups, besides those of countries.
 const OTHER_DOMAINS: [&str; 6] = ["app", "biz", "dev", "edu", "gov", "info"];
+/// The top-level domains that are also usual names of a repository's folder.
+const FOLDER_DOMAINS: [&str; 3] = ["ci", "dev", "qa"];
 
 /// Splits the path of a checksum file into the path of the file that it describes, and its algorithm.
 pub(super) fn split_checksum(path: &str) -> Option<(&str, ChecksumAlgorithm)> {
@@ -36,15 +38,20 @@ pub(super) fn is_snapshot(version: &str) -> bool {
     version.to_ascii_lowercase().ends_with("snapshot")
 }
 
+/// Whether the repository chooses the version for a folder with this name.
+pub(super) fn is_alias(version: &str) -> bool {
+    version.contains('[') || ["latest", "release"].iter().any(|it| it.eq_ignore_ascii_case(version))
+}
+
 /// Whether `path` is a file of a fixed release (`GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`). False for snapshots and for aliases such as
 /// `[RELEASE]`.
 pub(super) fn is_released(path: &str) -> bool {
     let path = percent_decode(path).to_ascii_lowercase();
     let mut segments = path.rsplit('/');
     let (Some(name), Some(version)) = (segments.next(), segments.next()) else { return false };
-    !matches!(version, "" | "latest" | "release")
+    !version.is_empty()
+        && !is_alias(version)
         && !is_snapshot(version)
-        && !version.contains('[')
         && !name.starts_with("maven-metadata")
         && name.contains(&format!("-{version}"))
 }
@@ -66,9 +73,17 @@ pub(super) fn names_below_folders(name: &str) -> Vec<String> {
     let first_word = |group| str::split_once(group, '.').map_or("", |(word, _)| word);
     let Some((group, artifact)) = name.split_once(':') else { return Vec::new() };
     let word = first_word(group);
-    let is_country = word.len() == 2 && word.bytes().all(|byte| byte.is_ascii_alphabetic());
-    let is_domain = is_country || COMMON_DOMAINS.contains(&word) || OTHER_DOMAINS.contains(&word);
-    let groups = below_folders(group, '.')
-        .filter(|rest| !is_domain || COMMON_DOMAINS.contains(&first_word(rest)));
+    let groups = below_folders(group, '.').enumerate().filter_map(|(index, rest)| {
+        let next_word = first_word(rest);
+        let may_be_group = !is_domain(word)
+            || COMMON_DOMAINS.contains(&next_word)
+            || index == 0 && FOLDER_DOMAINS.contains(&word) && is_domain(next_word);
+        may_be_group.then_some(rest)
+    });
     groups.map(|group| format!("{group}:{artifact}")).collect()
+}
+
+fn is_domain(word: &str) -> bool {
+    let is_country = word.len() == 2 && word.bytes().all(|byte| byte.is_ascii_alphabetic());
+    is_country || COMMON_DOMAINS.contains(&word) || OTHER_DOMAINS.contains(&word)
 }

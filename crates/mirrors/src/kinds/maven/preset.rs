@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use http::HeaderMap;
 
 use super::paths::{
-    METADATA, coordinates, is_released, main_file_of, names_below_folders, split_checksum,
+    METADATA, coordinates, is_alias, is_released, main_file_of, names_below_folders, split_checksum,
 };
 use super::rules::MetadataRules;
 use super::{lock, metadata, packaging, plan, version};
@@ -185,6 +185,11 @@ impl Preset for Maven {
 
     fn other_names(&self, repository: &str) -> Vec<String> {
         names_below_folders(repository)
+    }
+
+    fn is_floating(&self, path: &str) -> bool {
+        let folder = path.rsplit('/').nth(1);
+        folder.is_some_and(|it| is_alias(&percent_decode(it))) && !self.is_of_service(path)
     }
 
     fn version_keys(&self, version: &str) -> Vec<String> {

@@ -50,6 +50,23 @@ pub(crate) fn parse_tarball_path(path: &str) -> Option<(String, String)> {
     .then(|| (name, version.to_owned()))
 }
 
+/// Parses the tarball paths of other registries, `…/[@SCOPE/]NAME/…/NAME-VERSION.tgz` and `…/[@SCOPE/]NAME/VERSION.tgz`, into the package
+/// name and version.
+pub(super) fn parse_unusual_tarball_path(path: &str) -> Option<(String, &str)> {
+    let (folder, stem) = path.strip_suffix(".tgz")?.rsplit_once('/')?;
+    let folders: Vec<_> = folder.split('/').collect();
+    let after_names = folders
+        .iter()
+        .enumerate()
+        .rev()
+        .filter_map(|(index, name)| Some((index, stem.strip_prefix(name)?.strip_prefix('-')?)));
+    let (index, version) = after_names
+        .chain([(folders.len() - 1, stem)])
+        .find(|(_, version)| version.starts_with(|first: char| first.is_ascii_digit()))?;
+    let has_scope = folders[..index].last().is_some_and(|scope| scope.starts_with('@'));
+    Some((folders[index - usize::from(has_scope)..=index].join("/"), version))
+}
+
 /// Whether an `Accept` or `Content-Type` value names the abbreviated form of npm's package document, which has no dates.
 pub(super) fn is_abbreviated(media_types: &str) -> bool {
     media_types.contains("application/vnd.npm.install-v1+json")

@@ -2,7 +2,10 @@
 use http::Response;
 
 use super::lock;
-use super::paths::{is_named_by_hash, is_package, package_of, parse_tarball_path, tarball_name};
+use super::paths::{
+    is_named_by_hash, is_package, package_of, parse_tarball_path, parse_unusual_tarball_path,
+    tarball_name,
+};
 use super::rules::VersionRules;
 use super::select::{DEFAULT_TAG, select};
 use super::table::{document_reader, search_tarball};
@@ -184,7 +187,6 @@ impl Preset for Npm {
     }
 
     fn other_subjects(&self, location: &UpstreamLocation) -> Vec<RequestedArtifact> {
-        // A document below a folder of the origin is passed on as it is, with all its versions and the origin's own links.
         let path = percent_decode(&location.path);
         if path.starts_with(['-', '@'])
             || path.contains("/-/")
@@ -192,6 +194,10 @@ impl Preset for Npm {
         {
             return Vec::new();
         }
+        if let Some((name, version)) = parse_unusual_tarball_path(&path) {
+            return vec![RequestedArtifact::for_repository(name).with_version(version)];
+        }
+        // A document below a folder of the origin is passed on as it is, with all its versions and the origin's own links.
         let package = below_folders(&path, '/').find(|rest| is_package(rest));
         Vec::from_iter(package.map(RequestedArtifact::for_repository))
     }

@@ -55,6 +55,11 @@ impl Packages {
         located: LocatedResource,
         ties: IndexRelations,
     ) -> BoxFuture<'a, MirrorResult> {
+        if let Some((folder, _)) = located.place.path.rsplit_once('/')
+            && let Some(format) = preset.repodata_format(folder)
+        {
+            return Box::pin(self.indexes.redirect_to_base_url(client_request, preset, format));
+        }
         match preset.repodata_format(&located.place.path) {
             Some(format) if client_request.method == Method::GET => {
                 Box::pin(self.indexes.serve_repodata(client_request, preset, located, ties, format))

@@ -54,6 +54,8 @@ const SAMPLES: [Sample; 10] = [
             "-/{other}/acme/m/legacy.tar.gz/refs/tags/v1.%",
             "-/{other}/acme/m/v1.%/install.sh",
             "acme/m/refs/tags/v1.%/install.sh",
+            "gh/acme/m/v1.%/install.sh",
+            "gh/acme/m/refs/tags/v1.%/install.sh",
         ],
         namesake: "other/m/releases/download/v1.1/m.zip",
     },
@@ -74,6 +76,8 @@ const SAMPLES: [Sample; 10] = [
             "m/-/m-1.%.0.tgz",
             "repository/proxy/m/-/m-1.%.0.tgz",
             "-/{other}/m/-/m-1.%.0.tgz",
+            "~/11/m/1.%.0.tgz",
+            "folder/m/download/m-1.%.0.tgz",
         ],
         namesake: "@acme/m/-/m-1.1.0.tgz",
     },
@@ -156,6 +160,27 @@ fn a_denied_version_arrives_on_no_way_and_the_others_on_each() {
 }
 
 #[test]
+fn a_denied_owner_takes_no_repository_of_that_name_with_it() {
+    let service = Origin::answering(|_| Reply::ok("file"));
+    let site = Site::connected(&route("github", &service, "deny = 'acme/*'"));
+    for rest in ["releases/download/v1.1/m.zip", "raw/v1.1/m.sh", "main/bin/m.sh", "info/refs"] {
+        assert_eq!(site.get(&format!("/github/other/acme/{rest}")).status, 200, "{rest}");
+    }
+}
+
+#[test]
+fn a_group_is_found_below_a_folder_that_is_named_like_a_domain() {
+    let service = Origin::answering(|_| Reply::ok("file"));
+    let rules = "deny = ['de.acme:m@1.1', 'co.acme:m@1.1', 'acme:m@1.1']";
+    let site = Site::connected(&route("maven", &service, rules));
+    for (group, status) in
+        [("qa/de/acme", 403), ("dev/de/acme", 403), ("uk/co/acme", 200), ("dev/acme", 200)]
+    {
+        assert_eq!(site.get(&format!("/maven/{group}/m/1.1/m-1.1.jar")).status, status, "{group}");
+    }
+}
+
+#[test]
 fn no_document_below_a_folder_leads_npm_past_the_rules() {
     let service = Origin::answering(|_| Reply::ok("{}"));
     let site = Site::connected(&route("npm", &service, "deny = ['m@1.1.0', '@acme/m@1.1.0']"));
@@ -165,16 +190,79 @@ fn no_document_below_a_folder_leads_npm_past_the_rules() {
 }
 
 #[test]
-fn health_names_a_channel_whose_files_pass_the_node() {
+fn a_tarball_of_another_layout_is_judged_by_its_scoped_name() {
+    let service = Origin::answering(|_| Reply::ok("file"));
+    let site = Site::connected(&route("npm", &service, ""));
+    for (rules, expected) in [
+        ("deny = '@acme/m@1.1.0'", [200, 403]),
+        ("deny = '@acme/m'", [403, 403]),
+        ("deny = 'm'", [200, 200]),
+        ("min_age = '7d'\nexcept = ['~', 'folder']", [200, 200]),
+    ] {
+        site.edit_settings(|_| route("npm", &service, rules));
+        site.run(&["reload"]);
+        for path in [
+            "~/11/@acme/m/%.tgz",
+            "folder/@acme/m/download/m-%.tgz",
+            "folder/@acme/m/download/@acme/m-%.tgz",
+        ] {
+            let status = |version| site.get(&format!("/npm/{}", path.replace('%', version))).status;
+            assert_eq!(["1.0.0", "1.1.0"].map(status), expected, "{rules}: {path}");
+        }
+    }
+}
+
+#[test]
+fn a_base_url_at_another_host_leads_no_client_past_a_denial() {
     let files = Origin::start();
-    let index = format!(r#"{{"info":{{"base_url":"{}/pool/"}},"packages":{{}}}}"#, files.url());
-    let channel = Origin::answering(move |_| Reply::ok(index.clone()));
-    let hosts = format!("deny = 'm@1.1'\nallow_hosts = ['{}']", files.url());
-    for (rules, reason_count) in [("", 0), ("deny = 'm@1.1'", 1), (&hosts, 0)] {
+    let pool = format!("{}/pool/", files.url());
+    let index = format!(r#"{{"info":{{"base_url":"{pool}"}},"packages":{{}}}}"#);
+    let channel = Origin::answering(move |asked| match &*asked.target {
+        "/team/noarch/repodata.json" => Reply::ok(index.clone()),
+        "/plain/noarch/repodata.json" => Reply::ok(r#"{"packages":{}}"#),
+        _ => Reply::status(404),
+    });
+    let site = Site::connected(&route("conda", &channel, ""));
+    let node = "http://first.example";
+    let index = "/conda/team/noarch/repodata.json";
+    let set_rules = |rules: &str| {
+        site.edit_settings(|_| route("conda", &channel, rules));
+        site.run(&["reload"]);
+    };
+    let download = |file: &str| {
+        let answer = site.get(&format!("{index}/{file}"));
+        (answer.status, answer.header("location").map(str::to_owned))
+    };
+    let redirect = (302, Some(format!("{pool}m-1.2-0.conda")));
+    assert!(site.get(index).text().contains(&pool));
+
+    set_rules("deny = 'team/m@1.1'");
+    assert!(site.get(index).text().contains(&format!("\"{node}{index}/\"")));
+    assert_eq!(download("m-1.1-0.conda"), (403, None));
+    assert_eq!(download("m-1.2-0.conda"), redirect);
+    for channel in ["plain", "absent"] {
+        let path = format!("/conda/{channel}/noarch/repodata.json/m-1.2-0.conda");
+        assert_eq!(site.get(&path).status, 404, "{channel}");
+    }
+    assert_eq!(health_of_rules(&site), [""; 0]);
+
+    // A lock may have these URLs.
+    set_rules("");
+    assert_eq!(download("m-1.2-0.conda"), redirect);
+    set_rules(&format!("allow_hosts = ['{}']", files.url()));
+    let at_node = format!("{node}/conda/-/{}/pool/m-1.2-0.conda", files.address);
+    assert_eq!(download("m-1.2-0.conda"), (302, Some(at_node)));
+}
+
+#[test]
+fn health_names_a_channel_whose_files_pass_the_node() {
+    let index = r#"{"info":{"base_url":"https://files.example/pool/?key=1"},"packages":{}}"#;
+    let channel = Origin::answering(move |_| Reply::ok(index));
+    for (rules, reason_count) in [("", 0), ("deny = 'm@1.1'", 1)] {
         let site = Site::connected(&route("conda", &channel, rules));
         assert_eq!(site.get("/conda/team/noarch/repodata.json").status, 200);
         let reasons = health_of_rules(&site);
         assert_eq!(reasons.len(), reason_count, "{rules}: {reasons:?}");
-        assert!(reasons.iter().all(|text| text.contains("allow_hosts")), "{reasons:?}");
+        assert!(reasons.iter().all(|text| text.contains("another host")), "{reasons:?}");
     }
 }

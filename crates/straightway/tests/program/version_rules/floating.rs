@@ -90,6 +90,21 @@ fn latest_is_refused_if_it_may_be_a_denied_release() {
 }
 
 #[test]
+fn an_alias_of_maven_is_refused_if_it_may_be_a_denied_version() {
+    let service = Origin::answering(|_| Reply::ok("file"));
+    let rules = "deny = ['org.acme:app@1.1', 'org.acme:release@1.1']";
+    let site = Site::connected(&route("maven", &service, rules));
+    let status = |name, version| {
+        site.get(&format!("/maven/org/acme/{name}/{version}/{name}-{version}.jar")).status
+    };
+    for alias in ["%5BRELEASE%5D", "LATEST", "RELEASE"] {
+        assert_eq!([status("app", alias), status("other", alias)], [403, 200], "{alias}");
+    }
+    assert_eq!(["1.2-SNAPSHOT", "1.2.RELEASE"].map(|version| status("app", version)), [200; 2]);
+    assert_eq!(site.get("/maven/org/acme/release/maven-metadata.xml").status, 200);
+}
+
+#[test]
 fn an_image_is_refused_under_its_tag_and_the_other_tags_are_served() {
     let [good, bad] = ["good", "bad"].map(|tag| format!("/v2/acme/app/manifests/{tag}"));
     let bad_digest = digest(&manifest("bad"));

@@ -2,14 +2,20 @@
 //!
 //! The cache holds the origin's bytes, because few channels state a base URL, and the others' indexes must not be stored again for each
 //! address of the node.
+//!
+//! A base URL that the mirror does not serve would lead clients past its denials. Under denials it becomes the index's own URL, and the
+//! node redirects a request for `repodata.json/FILE` to the base URL once the rules have let it pass.
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
-use http::{HeaderMap, Method, StatusCode, Uri};
+use http::header::{
+    ACCEPT_RANGES, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, ETAG, IF_NONE_MATCH,
+    LAST_MODIFIED, LOCATION,
+};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{IndexRelations, Preset, RepodataFormat, RepodataRewriter};
 use tokio::sync::Semaphore;
@@ -21,17 +27,21 @@ use crate::cache::response::{ProxyBody, ProxyResponse, StoredBody};
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::keys::{self, select_headers};
-use crate::mirror::entries::{MirrorResult, coding};
-use crate::mirror::responses::ResponseDependencies;
+use crate::mirror::entries::{MirrorResult, coding, internal_request};
+use crate::mirror::lookup::locate;
+use crate::mirror::responses::{ResponseDependencies, local_response};
 use crate::mirror::server_handle::Stage;
+use crate::reason::Reason;
 use crate::request::mirrored::set_header;
 use crate::request::{ClientInfo, ProxyRequest};
-use crate::route::{FileListing, LifetimeRule, LocatedResource, RuleGap};
+use crate::route::{FileListing, LifetimeRule, LocatedResource, MirrorRouting, RuleGap};
 use crate::upstream::OriginError;
 
 /// Limits how many decoders of the process hold a large window.
 static LARGE_WINDOWS: Semaphore = Semaphore::const_new(4);
 const WINDOW_TIMEOUT: Duration = Duration::from_mins(5);
+/// Stands for a folder's files, because the mirror serves no folders.
+const ANY_FILE: &str = "a-0-0.conda";
 
 impl PackageIndexes {
     /// Answers a `GET` for a conda index. The response stays as it is unless the mirror serves one of its base URLs.
@@ -50,10 +60,7 @@ impl PackageIndexes {
             // These statuses refer to the origin's bytes, so they hold only if the index needs no change.
             let headers = select_headers(&request.headers, &["authorization", "via"]);
             let whole_request = unmapped_request(client_request, headers);
-            let mut stored = located.clone();
-            stored
-                .set_listing(FileListing { rule: LifetimeRule::Stored, ..FileListing::default() });
-            let serving = self.server.serve_from(Stage::Lookup(stored), &whole_request, preset);
+            let serving = self.serve_as_stored(&whole_request, preset, located.clone());
             // If the whole index is unavailable, the first response is still better than an error.
             let failure = "a conda index cannot be searched for base URLs";
             if let Some(mut whole) = Box::pin(serving).await.ok_or_log(failure)
@@ -66,6 +73,54 @@ impl PackageIndexes {
             rewrite(&request, &located, format, &mut response).await?;
         }
         Ok(response)
+    }
+
+    /// Answers a request for a package below the path of its index, which has this `format`.
+    pub(crate) async fn redirect_to_base_url(
+        &self,
+        request: &ProxyRequest,
+        preset: &'static dyn Preset,
+        format: RepodataFormat,
+    ) -> MirrorResult {
+        let path = request.original.path_and_query.path();
+        let (index_path, file) = path.rsplit_once('/').unwrap_or_default();
+        let login = request.headers.get(AUTHORIZATION);
+        let mut url = None;
+        if let Some(index_request) = internal_request(request, login, index_path, "*/*")
+            && let MirrorRouting::Cached(located) = locate(&index_request)
+        {
+            let mut index = self.serve_as_stored(&index_request, preset, *located.clone()).await?;
+            if index.head.status() != StatusCode::OK {
+                ResponseDependencies::prevent_reuse(&mut index);
+                return Ok(index);
+            }
+            let base_url = stated_base_url(format, &start_of(format, &mut index).await?);
+            url = base_url.and_then(|base_url| url_in_folder(request, &located, &base_url, file));
+        }
+        let location = url.and_then(|url| {
+            let at_node = request.route.path_for_client(&url);
+            let location = at_node.map_or(url.to_string(), |path| request.public_url() + &path);
+            HeaderValue::try_from(location).ok()
+        });
+        let mut answer = Response::new("");
+        *answer.status_mut() =
+            if location.is_some() { StatusCode::FOUND } else { StatusCode::NOT_FOUND };
+        answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+        let mut response = local_response(request, preset, answer, Reason::OwnAnswer);
+        // Only now, because a response is built with its `Location` taken for one of the origin.
+        response.head.headers_mut().extend(location.map(|url| (LOCATION, url)));
+        Ok(response)
+    }
+
+    /// Serves the version of an index that clients have received, however old it is.
+    async fn serve_as_stored(
+        &self,
+        request: &Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        mut index: LocatedResource,
+    ) -> MirrorResult {
+        index.set_listing(FileListing { rule: LifetimeRule::Stored, ..FileListing::default() });
+        self.server.serve_from(Stage::Lookup(index), request, preset).await
     }
 }
 
@@ -87,19 +142,10 @@ async fn rewrite(
     if response.head.status() != StatusCode::OK {
         return Ok(false);
     }
-    let is_gzip =
-        matches!(format, RepodataFormat::Json) && coding::is_gzip(response.head.headers());
-    let len = format.prefix_bytes();
-    let prefix = if is_gzip {
-        // Twice the length suffices even for text that does not shrink.
-        let text = coding::decode_start(&peek(&mut response.body, 2 * len).await?, len);
-        Bytes::from(text.map_err(|error| OriginError::ResponseRejected(Box::new(error)))?)
-    } else {
-        peek(&mut response.body, len).await?
-    };
+    let is_gzip = is_gzip_json(format, response);
+    let prefix = start_of(format, response).await?;
     let new_urls = RefCell::new(String::new());
-    let map = |base_url: &str, mirror_url: Option<String>| {
-        let folder = folder_in_mirror(request, located, base_url)?;
+    let map = |folder: String, mirror_url: Option<String>| {
         new_urls.borrow_mut().extend([mirror_url.as_deref().unwrap_or_default(), "/", &folder]);
         Some(mirror_url? + &folder)
     };
@@ -107,7 +153,9 @@ async fn rewrite(
         format,
         &prefix,
         &|base_url| {
-            let new_url = map(base_url, url_for_packages(request));
+            let folder = folder_in_mirror(request, located, base_url)
+                .or_else(|| redirecting_folder(request, located, base_url));
+            let new_url = folder.and_then(|folder| map(folder, url_for_packages(request)));
             if new_url.is_none()
                 && request.route.has_denials()
                 && let Ok(url) = base_url.parse::<Uri>()
@@ -117,7 +165,7 @@ async fn rewrite(
             }
             new_url
         },
-        &|base_url| map(base_url, url_for_shards(request)),
+        &|base_url| map(folder_in_mirror(request, located, base_url)?, url_for_shards(request)),
     );
     let new_urls = new_urls.into_inner();
     // Also if the index stays as it is for this client, because it would change for others.
@@ -154,6 +202,32 @@ async fn rewrite(
     Ok(true)
 }
 
+fn is_gzip_json(format: RepodataFormat, response: &ProxyResponse) -> bool {
+    matches!(format, RepodataFormat::Json) && coding::is_gzip(response.head.headers())
+}
+
+/// Returns the part of an index that has its base URLs, without consuming it.
+async fn start_of(format: RepodataFormat, index: &mut ProxyResponse) -> Result<Bytes, ProxyError> {
+    let len = format.prefix_bytes();
+    if !is_gzip_json(format, index) {
+        return peek(&mut index.body, len).await;
+    }
+    // Twice the length suffices even for text that does not shrink.
+    let text = coding::decode_start(&peek(&mut index.body, 2 * len).await?, len);
+    Ok(text.map_err(|error| OriginError::ResponseRejected(Box::new(error)))?.into())
+}
+
+fn stated_base_url(format: RepodataFormat, start: &[u8]) -> Option<String> {
+    let found = RefCell::new(None);
+    let note = |base_url: &str| {
+        found.replace(Some(base_url.to_owned()));
+        None
+    };
+    RepodataRewriter::new(format, start, &note, &|_| None)
+        .ok_or_log("a conda index cannot be decoded")?;
+    found.into_inner()
+}
+
 /// The mirror's URL in `base_url`. It is absolute, because mamba takes no other.
 ///
 /// Returns `None` if the node's token is the client's password. It may then be part of the channel's URL, and mamba and pixi would not send
@@ -178,17 +252,38 @@ fn folder_in_mirror(
     index: &LocatedResource,
     base_url: &str,
 ) -> Option<String> {
+    let path =
+        request.route.path_for_client(&url_in_folder(request, index, base_url, ANY_FILE)?)?;
+    Some(path.strip_prefix(request.route_path())?.strip_suffix(ANY_FILE)?.to_owned())
+}
+
+/// The path, relative to the mirror, below which it redirects to a base URL in `index`. Returns `None` if no denial needs that.
+fn redirecting_folder(
+    request: &ProxyRequest,
+    index: &LocatedResource,
+    base_url: &str,
+) -> Option<String> {
+    if !request.route.has_denials() {
+        return None;
+    }
+    url_in_folder(request, index, base_url, ANY_FILE)?;
+    Some(format!("{}/", request.original.path_and_query.path().strip_prefix(request.route_path())?))
+}
+
+/// The URL of `file` below a base URL in `index`. Returns `None` if the base URL is relative to the index, or has a query.
+fn url_in_folder(
+    request: &ProxyRequest,
+    index: &LocatedResource,
+    base_url: &str,
+    file: &str,
+) -> Option<Uri> {
     let folder = base_url.trim_end_matches('/');
     let is_absolute = folder.starts_with('/') || folder.contains("://");
     if !is_absolute || folder.contains(['?', '#']) {
         return None;
     }
-    // Map a file in the folder, because the mirror serves no folders.
-    let file = "a-0-0.conda";
     let root = index.url_of(&request.route, &index.root).parse().ok()?;
-    let url = resolve_reference(&root, format!("{folder}/{file}").as_bytes())?;
-    let path = request.route.path_for_client(&url)?;
-    Some(path.strip_prefix(request.route_path())?.strip_suffix(file)?.to_owned())
+    resolve_reference(&root, format!("{folder}/{file}").as_bytes())
 }
 
 /// Returns at least the first `len` bytes of `body`, or all of it, without consuming them.
