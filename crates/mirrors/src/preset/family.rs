@@ -128,9 +128,9 @@ pub trait PackageKind: Preset {
         NameDoubt::about(name)
     }
 
-    /// Whether the `version` in a rule goes on with further parts of a file's name.
-    fn is_end_of_file_name(&self, version: &str) -> bool {
-        has_extension(version)
+    /// Says why the `version` in a rule for `name` is probably a slip.
+    fn doubt_about_version(&self, _name: &str, version: &str) -> Option<NameDoubt> {
+        has_extension(version).then_some(NameDoubt::HasFileName)
     }
 
     /// How a mirror's rules judge single versions. `None` if they can refuse a version only by its path.

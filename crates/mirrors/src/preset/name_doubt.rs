@@ -13,6 +13,8 @@ pub enum NameDoubt {
     HasVersion,
     /// The name is followed by the rest of a file's name, which is more than its version.
     HasFileName,
+    /// The package with this name is unlikely to have the version. The text says what to write instead.
+    ForeignVersion(&'static str),
 }
 
 impl NameDoubt {

@@ -124,39 +124,40 @@ impl DenyList {
     }
 
     /// The text of each line of which `exception` lifts all or a part.
-    pub(super) fn lifted_by<'a>(
-        &'a self,
-        preset: &'a dyn Preset,
-        exception: &'a NamePattern,
-    ) -> impl Iterator<Item = String> {
-        let candidate = |name: &str| Candidate::new(preset, name, true);
-        let has_version = |version: Option<&str>| {
-            version
-                .zip(exception.version.as_deref())
-                .is_none_or(|(listed, excepted)| listed == excepted)
+    ///
+    /// A line and an exception may each cover many names, so this tries those that either suggests, as the judge would.
+    pub(super) fn lifted_by(&self, preset: &dyn Preset, exception: &NamePattern) -> Vec<String> {
+        let if_excepted = |name: &str| {
+            let candidate = Candidate::new(preset, name, true);
+            if exception.matches(&candidate) { candidate.with_other_names() } else { Vec::new() }
         };
-        let prefixes = if let Some(prefix) = exception.wildcard_prefix() {
-            BTreeSet::from([prefix.to_owned()])
+        let mut excepted = if_excepted(&exception.name);
+        excepted.extend(preset.long_name(&exception.name).iter().flat_map(|it| if_excepted(it)));
+        let is_lifted =
+            |name: &str, version: Option<&str>, denies: &dyn Fn(&Candidate<'_>) -> bool| {
+                let is_shared = |name: &str| if_excepted(name).iter().any(denies);
+                let has_name = excepted.iter().any(denies)
+                    || is_shared(name)
+                    || related_names(preset, name, &exception.name).any(|name| is_shared(&name));
+                let versions = version.zip(exception.version.as_deref());
+                has_name && versions.is_none_or(|(line, other)| share_version(preset, line, other))
+            };
+        let prefixes: BTreeSet<_> = if exception.has_wildcard() {
+            BTreeSet::from([String::new()])
         } else {
-            let name = &exception.name;
-            let short_name = preset.short_name(name).map(str::to_owned);
-            let names = [Some(name.clone()), short_name, preset.long_name(name)];
-            names.into_iter().flatten().map(|name| name + "\n").collect()
+            excepted.iter().flat_map(Candidate::names).map(|name| [name, "\n"].concat()).collect()
         };
         let literals = prefixes.into_iter().flat_map(|prefix| self.literals_from(prefix));
-        let literals = literals.filter(move |(name, version, _)| {
-            has_version(*version)
-                && (exception.wildcard_prefix().is_none() || exception.matches(&candidate(name)))
-        });
-        let patterns = self.patterns.iter().map(|(line, _)| line).filter(move |line| {
-            has_version(line.version.as_deref())
-                && (exception.matches(&candidate(&line.name))
-                    || line.matches(&candidate(&exception.name)))
+        let literals = literals.filter(|(name, version, _)| {
+            is_lifted(name, *version, &|candidate| candidate.names().any(|it| it == *name))
         });
         let literals = literals.map(|(name, version, _)| {
             version.map_or_else(|| name.to_owned(), |version| format!("{name}@{version}"))
         });
-        literals.chain(patterns.map(|line| line.original_text.clone()))
+        let patterns = self.patterns.iter().map(|(line, _)| line).filter(|line| {
+            is_lifted(&line.name, line.version.as_deref(), &|candidate| line.denies(candidate))
+        });
+        literals.chain(patterns.map(|line| line.original_text.clone())).collect()
     }
 
     /// The name, the version and the reason of each literal that begins with `prefix`.
@@ -169,6 +170,28 @@ impl DenyList {
             Some((name, (!version.is_empty()).then_some(version), reason))
         })
     }
+}
+
+/// Returns further names that both `line` and `exception` may cover: the line's other forms, and each one's package in the other's channel.
+fn related_names(
+    preset: &dyn Preset,
+    line: &str,
+    exception: &str,
+) -> impl Iterator<Item = String> + use<> {
+    let in_channel_of = |owner, name| {
+        let (channel, _) = preset.split_channel(owner)?;
+        let package = preset.split_channel(name).map_or(name, |(_, package)| package);
+        Some(format!("{channel}/{package}"))
+    };
+    let names =
+        [preset.long_name(line), in_channel_of(line, exception), in_channel_of(exception, line)];
+    names.into_iter().flatten().chain(preset.other_names(line))
+}
+
+/// Whether some version has both of these [keys](Preset::version_keys).
+fn share_version(preset: &dyn Preset, first: &str, second: &str) -> bool {
+    let covers = |wide: &str, exact| preset.version_keys(exact).iter().skip(1).any(|it| it == wide);
+    first == second || covers(first, second) || covers(second, first)
 }
 
 impl fmt::Debug for DenyList {

@@ -52,9 +52,7 @@ impl NameRules {
         name: &'a str,
         is_at_origin: bool,
     ) -> PackageRules<'a> {
-        let other_names = preset.other_names(name);
-        let names = [name].into_iter().chain(other_names.iter().map(String::as_str));
-        let candidates: Vec<_> = names.map(|it| Candidate::new(preset, it, is_at_origin)).collect();
+        let candidates = Candidate::new(preset, name, is_at_origin).with_other_names();
         // In reverse, so that the first rule for a version is the one that is named.
         let denied =
             self.deny.iter().rev().filter(|rule| candidates.iter().any(|it| rule.denies(it)));

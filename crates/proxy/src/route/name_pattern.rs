@@ -97,13 +97,14 @@ impl NamePattern {
                 preset.about().name
             )
         };
-        let doubt = match kind.doubt_about(name.trim_end()) {
-            _ if kind.is_end_of_file_name(version) => Some(NameDoubt::HasFileName),
+        let version = version.trim_start_matches('=').trim_start();
+        let name_doubt = match kind.doubt_about(name.trim_end()) {
             // A version after it, even `*`, shows that the name is meant.
             Some(NameDoubt::HasVersion) if name != text => None,
             doubt => doubt,
         };
-        let version = match version.trim_start_matches('=').trim_start() {
+        let doubt = kind.doubt_about_version(name.trim_end(), version).or(name_doubt);
+        let version = match version {
             "*" => None,
             exact => Some(preset.version_keys(exact).into_iter().next().ok_or_else(invalid)?),
         };
@@ -137,9 +138,8 @@ impl NamePattern {
         self.matcher.is_none() && !self.is_at_origin && !has_channel
     }
 
-    /// The text with which all names that fit begin, if the pattern has a `*`.
-    pub(super) fn wildcard_prefix(&self) -> Option<&str> {
-        self.name.split_once(WILDCARD_PLACEHOLDER).map(|(prefix, _)| prefix)
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.matcher.is_some()
     }
 
     /// A text that two patterns share if they differ only in their spelling.
@@ -175,6 +175,13 @@ impl NamePattern {
 impl<'a> Candidate<'a> {
     pub(super) fn new(preset: &'a dyn Preset, repository: &str, is_at_origin: bool) -> Self {
         Self { preset, name: repository.to_lowercase(), is_at_origin }
+    }
+
+    /// Returns this candidate, and then one for each [other name](Preset::other_names) by which a denial may know it.
+    pub(super) fn with_other_names(self) -> Vec<Self> {
+        let Self { preset, is_at_origin, .. } = self;
+        let others = preset.other_names(&self.name).into_iter();
+        [self].into_iter().chain(others.map(|name| Self { preset, name, is_at_origin })).collect()
     }
 
     /// The full name in lower case, and then the short one.

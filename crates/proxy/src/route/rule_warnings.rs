@@ -21,10 +21,9 @@ pub fn rule_warnings(preset: &dyn Preset, rules: &NameRules) -> Vec<(&'static st
     };
     warnings.extend(list_warning(preset, list).map(|text| ("deny_file", text)));
     for exception in &rules.except {
-        let mut lines = list.lifted_by(preset, exception);
-        if let Some(line) = lines.next() {
-            let [exception, line] = [&exception.original_text, &line].map(|it| sanitize_name(it));
-            let others = and_others(lines.count());
+        if let [line, others @ ..] = &list.lifted_by(preset, exception)[..] {
+            let [exception, line] = [&exception.original_text, line].map(|it| sanitize_name(it));
+            let others = and_others(others.len());
             warnings.push(("except", format!(
                 "{exception} in except lifts {line}{others} of deny_file; if that is not meant, except only the versions that you need"
             )));
@@ -54,6 +53,11 @@ fn doubt_about(preset: &dyn Preset, pattern: &NamePattern) -> Option<String> {
         NameDoubt::HasFileName => format!(
             "{text} has more of a file's name than its version, and so covers nothing; end it after the version"
         ),
+        NameDoubt::ForeignVersion(advice) => {
+            format!(
+                "{text} has a version that does not fit its name, and so may cover nothing; {advice}"
+            )
+        }
         _ => format!(
             "{text} has no name that a package can have here, and so covers nothing; write {}",
             preset.name_form()
@@ -94,6 +98,7 @@ mod tests {
 
     #[test]
     fn a_slip_is_named_and_a_real_name_is_not() {
+        let mut unnamed = Vec::new();
         for (kind, slips, names) in [
             (
                 "pypi",
@@ -111,6 +116,11 @@ mod tests {
                 "a.example/yaml.v3 a.example/m/v2 */m",
             ),
             (
+                "go",
+                "a.example/m/... a.example/!m@v1.0.0 a.example/m@v2.0.0 a.example/m/v2@v1.0.0 a.example/m/v2@3.0.0",
+                "a.example/m@v2.0.0+incompatible a.example/m/v2@v2.0.0 a.example/yaml.v3@v3.0.0 a.example/*@v2.0.0 a.example/m@v0.1.0",
+            ),
+            (
                 "maven",
                 "log4j-core app@1.1 app:1.1 a.b:app-1.1 a.b:app-1.1-jre",
                 "a.b:spark-3.5_2.12 a.b:log4j-1.2-api a.*",
@@ -125,18 +135,23 @@ mod tests {
                 "a_1.0_all.deb a:amd64 a/stable nginx-1.22.1-9 a@1.1-2_amd64",
                 "python3.11 gir1.2-gtk-3.0 linux-image-6.1.0-18-amd64",
             ),
-            ("github", "tool@v1 acme acme/tool-1.1 acme/tool.git@v1", "acme/* acme/tool@pkg@1.0"),
+            (
+                "github",
+                "tool@v1 acme acme/tool-1.1 acme/tool.git@v1 github.com/acme",
+                "acme/* acme/tool@pkg@1.0 acme/acme.github.com",
+            ),
         ] {
-            for slip in slips.split(' ') {
-                assert!(warnings(kind, slip, "").iter().any(|(_, it)| it.contains(slip)), "{slip}");
-            }
+            let is_named = |slip| warnings(kind, slip, "").iter().any(|(_, it)| it.contains(slip));
+            unnamed.extend(slips.split(' ').filter(|slip| !is_named(*slip)));
             assert_eq!(warnings(kind, names, ""), []);
         }
+        assert_eq!(unnamed, [""; 0]);
         assert_eq!(warnings("huggingface", "acme/llama-3.1", ""), []);
     }
 
     #[test]
     fn an_exception_is_named_if_it_lifts_a_line() {
+        let mut wrong = Vec::new();
         for (kind, lines, exception, lifted) in [
             ("npm", "a@1.0.0 a@2.0.0 ab", "a", "lifts a@1.0.0 and 1 further line of"),
             ("npm", "a@1.0.0 a@2.0.0", "a@2.0.0", "lifts a@2.0.0 of"),
@@ -145,12 +160,30 @@ mod tests {
             ("npm", "@a/*", "@a/b", "lifts @a/* of"),
             ("npm", "a@1.0.0 ab b*", "a@2.0.0", ""),
             ("docker", "library/a", "a", "lifts library/a of"),
+            ("docker", "library/python", "py*", "lifts library/python of"),
+            ("docker", "python acme/python", "library/*", "lifts python of"),
             ("conda", "team/a", "a", "lifts team/a of"),
+            ("conda", "numpy@1.0", "team/*", "lifts numpy@1 of"),
+            ("conda", "team/*", "numpy", "lifts team/* of"),
+            ("conda", "other/numpy", "team/*", ""),
+            ("crates", "a_b", "a-b", "lifts a_b of"),
+            ("crates", "a_b", "a-*", "lifts a_b of"),
+            ("maven", "org.a:b", "repo.org.a:b", "lifts org.a:b of"),
+            ("maven", "repo.org.a:b", "org.a:*", ""),
+            ("apt", "a@2.0-1", "a@2.0", "lifts a@2.0-1 of"),
+            ("apt", "a@2.0-1", "a@2.0-2", ""),
+            ("pypi", "a==1.0+cpu", "a==1.0", "lifts a@1+cpu of"),
+            ("pypi", "a==1.0", "a==1.0+cpu", "lifts a@1 of"),
+            ("pypi", "a==1.0+cpu", "a==1.0+cu128", ""),
         ] {
             let found = warnings(kind, lines, exception);
-            assert_eq!(found.len(), usize::from(!lifted.is_empty()), "{lines}: {found:?}");
-            assert!(found.iter().all(|(_, text)| text.contains(lifted)), "{found:?}");
+            if found.len() != usize::from(!lifted.is_empty())
+                || found.iter().any(|(_, text)| !text.contains(lifted))
+            {
+                wrong.push(format!("{kind}: {lines} except {exception}: {found:?}"));
+            }
         }
+        assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
     #[test]

@@ -78,8 +78,8 @@ impl PackageKind for Apt {
         versions_in(name, &['-']).any(is_whole).then_some(NameDoubt::HasVersion)
     }
 
-    fn is_end_of_file_name(&self, version: &str) -> bool {
-        version.contains('_') || has_extension(version)
+    fn doubt_about_version(&self, _name: &str, version: &str) -> Option<NameDoubt> {
+        (version.contains('_') || has_extension(version)).then_some(NameDoubt::HasFileName)
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

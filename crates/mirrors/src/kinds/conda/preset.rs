@@ -52,8 +52,8 @@ impl PackageKind for Conda {
         if has_platform { Some(NameDoubt::Impossible) } else { NameDoubt::about(name) }
     }
 
-    fn is_end_of_file_name(&self, version: &str) -> bool {
-        version.contains('-')
+    fn doubt_about_version(&self, _name: &str, version: &str) -> Option<NameDoubt> {
+        version.contains('-').then_some(NameDoubt::HasFileName)
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

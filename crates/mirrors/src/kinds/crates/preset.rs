@@ -136,10 +136,6 @@ impl Preset for Crates {
         is_valid_name(input).then(|| input.to_ascii_lowercase())
     }
 
-    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
-        self.subject(location).map(|it| self.other_names(&it.repository)).unwrap_or_default()
-    }
-
     // Registries take `-` and `_` in a name for the same.
     fn other_names(&self, repository: &str) -> Vec<String> {
         vec![repository.replace('_', "-"), repository.replace('-', "_")]

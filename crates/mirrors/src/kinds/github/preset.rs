@@ -34,7 +34,9 @@ impl PackageKind for GitHub {
     }
 
     fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
-        let is_possible = name.contains(['/', '*']) && name.strip_suffix(".git").is_none();
+        let is_possible = name.contains(['/', '*'])
+            && name.strip_suffix(".git").is_none()
+            && !name.to_ascii_lowercase().contains("github.com/");
         if is_possible { NameDoubt::about(name) } else { Some(NameDoubt::Impossible) }
     }
 

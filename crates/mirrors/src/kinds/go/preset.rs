@@ -3,14 +3,14 @@ use super::checksum_database::{self, is_database_path};
 use super::lock;
 use super::paths::{begins_with_host, extension_of, unescape};
 use super::rules::ModuleListRules;
-use super::versions::{is_canonical, rank};
+use super::versions::{fits_module, is_canonical, rank};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::kind::RecordKind;
 use crate::path::{below_folders, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::{
     Family, NameDoubt, PackageKind, PlainFiles, Preset, PresetInfo, ReleaseRules, UpstreamLocation,
-    order_by_key,
+    has_extension, order_by_key,
 };
 use crate::resource::Resource;
 use crate::subject::RequestedArtifact;
@@ -40,7 +40,18 @@ impl PackageKind for Go {
 
     fn doubt_about(&self, name: &str) -> Option<NameDoubt> {
         let has_host = begins_with_host(name) || name.contains('*');
-        if has_host { NameDoubt::about(name) } else { Some(NameDoubt::Impossible) }
+        // `...` is the wildcard of the `go` command, and `!` is only in the paths of a proxy.
+        let is_possible = has_host && !name.contains("...") && !name.contains('!');
+        if is_possible { NameDoubt::about(name) } else { Some(NameDoubt::Impossible) }
+    }
+
+    fn doubt_about_version(&self, name: &str, version: &str) -> Option<NameDoubt> {
+        if has_extension(version) {
+            return Some(NameDoubt::HasFileName);
+        }
+        (!name.contains('*') && !fits_module(version, name)).then_some(NameDoubt::ForeignVersion(
+            "write MODULE/vN@vN.X.Y from v2 on, or end the version in +incompatible if go.mod does",
+        ))
     }
 
     fn version_order(&self, versions: &[&str]) -> Vec<usize> {

@@ -40,6 +40,19 @@ pub(super) fn is_pseudo(version: &str) -> bool {
         && !commit.contains('.')
 }
 
+/// Whether the path `module` allows the major number of `version`, which may lack its `v`. True if it has no such number.
+pub(super) fn fits_module(version: &str, module: &str) -> bool {
+    let number = |text: &str| text.parse::<u64>().ok();
+    let major = version.trim_start_matches(['v', 'V']).split('.').next().and_then(number);
+    let Some(major) = major else { return true };
+    let suffix = |separator| number(module.rsplit_once(separator)?.1);
+    match suffix("/v").filter(|suffix| *suffix >= 2) {
+        Some(suffix) => suffix == major,
+        // A path that ends like `yaml.v3` has rules of its own.
+        None => major < 2 || version.ends_with("+incompatible") || suffix(".v").is_some(),
+    }
+}
+
 /// Parses a semantic version that begins with `v`.
 pub(super) fn parse(version: &str) -> Option<semver::Version> {
     version.strip_prefix('v')?.parse().ok()

@@ -137,7 +137,9 @@ fn min_age_holds_for_the_index_and_the_files_of_a_crate_unless_it_is_kept() {
     };
     assert_eq!(downloads("-/crates"), [200, 403], "a lock skips the index");
     assert_eq!(downloads("api/v1/crates"), [403, 403]);
-    assert_eq!(site.get("/crates/api/v1/crates/demo_x/owners").status, 200);
+    for name in ["demo_x", "downloader", "download"] {
+        assert_eq!(site.get(&format!("/crates/api/v1/crates/{name}/owners")).status, 200, "{name}");
+    }
     assert_eq!(listed(&site, &format!("/crates{CRATE}")), [true, false]);
     site.edit_settings(|_| route("crates", &service, ""));
     site.run(&["reload"]);
@@ -145,4 +147,17 @@ fn min_age_holds_for_the_index_and_the_files_of_a_crate_unless_it_is_kept() {
     add_rules(&site, WEEK);
     assert_eq!(listed(&site, &format!("/crates{CRATE}")), [true, true]);
     assert_eq!(downloads("-/crates"), [200, 200]);
+}
+
+#[test]
+fn an_exception_lifts_a_line_in_either_spelling_of_a_crate() {
+    let service = service();
+    let list = tempfile::NamedTempFile::new().unwrap();
+    let rules = format!("deny_file = '{}'\nexcept = 'demo_x'", list.path().display());
+    for line in ["demo_x@1.1.0", "demo-x@1.1.0"] {
+        std::fs::write(&list, line).unwrap();
+        let site = Site::connected(&route("crates", &service, &rules));
+        assert_eq!(listed(&site, &format!("/crates{CRATE}")), [true, true], "{line}");
+        assert_eq!(site.get("/crates/-/crates/demo_x/1.1.0/download").status, 200, "{line}");
+    }
 }
