@@ -249,10 +249,10 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Attributes plain files that a later mirror of their origin has fetched with its credentials to that mirror, because only that one
+    /// Attributes packages that a later mirror of their origin has fetched with its credentials to that mirror, because only that one
     /// can read their rows and list them.
     fn move_to_storing_route(&self, artifact: &mut Artifact) {
-        if artifact.name.kind.family().plain_files().is_none() {
+        if !artifact.name.kind.family().is_package() {
             return;
         }
         let first = artifact.route.clone();
