@@ -2,6 +2,7 @@
 //!
 //! These have steps of their own, because the other scenarios judge a package by its tag, and these kinds have none.
 mod directed;
+mod rules;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,8 @@ enum Step {
     Remove(Pick, Package),
     /// `prune --keep-last 1`, which spares what a lock holds.
     Prune(Pick),
+    /// `export --file` of the lock of one version, with the right hash and with that of another.
+    Export(Pick, Package),
     /// A client downloads the version.
     Pull(Pick, Package),
     Withdraw(Package),
@@ -48,6 +51,8 @@ enum Step {
     Replace(Package),
     /// The operator denies the version, and lifts that again.
     Deny(Package),
+    /// The operator sets `min_age` for crates, and lifts that again.
+    MinAge,
     /// The member stays down if the others are a majority.
     Kill(Pick),
     Return(CatchUp),
@@ -72,7 +77,11 @@ fn kept_locks_install_in_the_scenarios_of_seeds() {
             LockKind::ALL[usize::try_from(seed).expect("a small seed") % LockKind::ALL.len()];
         let (setup, steps) = generate(seed, kind);
         prepare_bundles(kind);
-        Run::start(kind, setup).take_all(&steps)
+        let mut run = Run::start(kind, setup);
+        if Random::new(!seed).one_in(3) {
+            run.make_private();
+        }
+        run.take_all(&steps)
     });
 }
 
@@ -99,7 +108,7 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
     let step = |number| {
         let pick = random.one_of(&[0, 1, 2, 3]);
         let [version, other] = [(); 2].map(|()| Package(kind, random.one_of(&[0, 1, 2])));
-        match random.below(if number < 2 { 4 } else { 17 }) {
+        match random.below(if number < 2 { 4 } else { 20 }) {
             0..3 if !is_offline => Step::Keep(pick, version),
             0..3 => Step::ImportBoth(pick, version, other),
             3 => Step::Import(pick, version),
@@ -113,6 +122,8 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
             13 => Step::Restart,
             14 => Step::Flood,
             15 if kind == LockKind::GitHub && !is_offline => Step::Replace(version),
+            15 if kind == LockKind::Cargo => Step::MinAge,
+            16 | 17 => Step::Export(pick, version),
             _ => Step::Deny(version),
         }
     };
@@ -135,6 +146,12 @@ impl Run {
         let withdrawn = BTreeSet::new();
         kind.publish(&site.service, &withdrawn);
         Self { kind, site, holds: BTreeSet::new(), removed: BTreeSet::new(), withdrawn }
+    }
+
+    /// Gives the mirrors credentials, and puts an open route to the same origin before each.
+    fn make_private(&mut self) {
+        self.site.edits.insert(Setting::PrivateLockMirrors);
+        self.site.activate(Activation::Reload).expect("a reload");
     }
 
     /// Checks the site after each step.
@@ -175,6 +192,7 @@ impl Run {
                 }
             }
             Step::Prune(pick) => self.prune(pick)?,
+            Step::Export(pick, version) => self.export(pick, version)?,
             Step::Pull(pick, version) => {
                 self.view(pick, BTreeSet::from([version]))?;
                 self.removed.remove(&version);
@@ -185,7 +203,8 @@ impl Run {
                 self.site.timeline.pass(2 * NAME_LIFETIME);
             }
             Step::Replace(version) => self.replace_for_a_while(version)?,
-            Step::Deny(version) => self.deny_for_a_while(version)?,
+            Step::Deny(version) => rules::deny_for_a_while(self, version)?,
+            Step::MinAge => rules::set_min_age_for_a_while(self)?,
             Step::Kill(pick) => {
                 let index = self.site.pick_present(pick);
                 let stays_down = self.site.can_spare_member();
@@ -240,8 +259,8 @@ impl Run {
         let request = PruneRequest {
             names: vec![self.kind.name()],
             keep_last: Some(1),
-            unused_for_ms: None,
             remove: true,
+            ..PruneRequest::default()
         };
         self.end(self.spawn(pick, |node| async move { node.prune(request).await }))?;
         let keeps = self.kept_names(pick)?;
@@ -293,33 +312,30 @@ impl Run {
         Ok(())
     }
 
-    /// Checks that the denial takes `denied` from what each member serves and lists, and nothing else.
-    fn deny_for_a_while(&mut self, denied: Package) -> Result<(), Violation> {
-        let views = |run: &Self, wanted: &BTreeSet<Package>| -> Result<Vec<_>, Violation> {
-            (0..run.site.present().len()).map(|pick| run.view(pick, wanted.clone())).collect()
-        };
-        let mut wanted = self.kept();
-        let views_before = views(self, &wanted)?;
-        self.site.edits.insert(Setting::DenyLocked(denied));
-        self.site.activate(Activation::Reload)?;
-        wanted.insert(denied);
-        for (mut expected, view) in views_before.into_iter().zip(views(self, &wanted)?) {
-            expected.served.remove(&denied);
-            if matches!(self.kind, LockKind::Cargo | LockKind::Go | LockKind::Maven) {
-                expected.listed.remove(&denied);
-            }
-            // The `go.mod` stays served.
-            let has_open_file = self.kind == LockKind::Go;
-            let agrees = view.has_companion || !expected.has_companion || view.listed.is_empty();
-            Invariant::ViewsAgree.demand(
-                (&view.served, &view.listed) == (&expected.served, &expected.listed)
-                    && (!view.partly_served.contains(&denied) || has_open_file)
-                    && agrees,
-                format_args!("without {denied:?}, a member has {view:?} and not {expected:?}"),
-            )?;
+    fn export(&self, pick: Pick, version: Package) -> Result<(), Violation> {
+        if !self.site.absent().is_empty() || !self.kept().contains(&version) {
+            return Ok(());
         }
-        self.site.edits.remove(&Setting::DenyLocked(denied));
-        Ok(self.site.activate(Activation::Reload)?)
+        let export = |hash_of: Package| {
+            // No record has an MD5 or Go's hash, so the export must read the files.
+            let hash = if self.kind == LockKind::Conda {
+                Some(hash_of.md5())
+            } else {
+                hash_of.locked_hash()
+            };
+            let mut lock = lock_of(&[version]);
+            if let Some((usual, hash)) = version.locked_hash().zip(hash) {
+                lock = lock.replace(&usual, &hash);
+            }
+            self.end(self.spawn(pick, |node| async move { node.export_lock(&lock).await }))
+        };
+        let names: BTreeSet<_> = export(version)?.files.into_iter().map(|it| it.artifact).collect();
+        let other = Package(self.kind, u8::from(version.1 == 0));
+        let takes_wrong_hash = version.locked_hash().is_some() && export(other).is_ok();
+        Invariant::ExportTakesKept.demand(
+            names == BTreeSet::from([version.name()]) && !takes_wrong_hash,
+            format_args!("the lock gives {names:?}; a wrong hash passes: {takes_wrong_hash}"),
+        )
     }
 
     fn kept_names(&self, pick: Pick) -> Result<Vec<String>, Violation> {

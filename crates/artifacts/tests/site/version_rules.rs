@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use memchr::memmem;
 
+use crate::run::AFTERMATH;
 use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, Command, HoldTime, Setup, Target};
 use crate::site::Site;
@@ -52,6 +53,62 @@ fn min_age_spares_kept_imported_and_own_versions() {
         toggle(&mut site, Setting::Offline);
         assert_offered(&site, &offers, [false, true, true, true, true]);
     }
+}
+
+#[test]
+fn a_denied_image_is_refused_behind_its_tag_until_that_moves() {
+    let _alone = ONE_TEST.lock();
+    let image = Repository::Image;
+    for members in MEMBERS {
+        let mut site =
+            Site::start(Setup { is_offline: false, ..offline_site(members) }).expect("a site");
+        let assert_refusal = |site: &Site, path: &str, expected: Option<u16>| {
+            for machine in site.machines.iter().cycle().take(HOT_DOWNLOADS * members) {
+                let path = path.to_owned();
+                let download = machine.spawn(|node| async move { node.download_at(&path).await });
+                assert_eq!(site.finish(download).expect("an end").err(), expected);
+            }
+        };
+        let tag = image.tag_path();
+        assert_refusal(&site, &tag, None);
+        toggle(&mut site, Setting::DenyImage(0));
+        for is_down in [true, false] {
+            site.service.state().is_down = is_down;
+            assert_refusal(&site, &tag, Some(403));
+            assert_refusal(&site, &image.version(0).files()[0].path, Some(403));
+        }
+        site.service.state().tags.insert(image, 1);
+        site.timeline.pass(AFTERMATH);
+        site.succeeds(0, Command::Warm(Target::Tag(image), HoldTime::Forever));
+        assert_refusal(&site, &tag, None);
+        toggle(&mut site, Setting::Offline);
+        assert_refusal(&site, &tag, None);
+        toggle(&mut site, Setting::DenyImage(1));
+        assert_refusal(&site, &tag, Some(403));
+    }
+}
+
+#[test]
+fn members_name_each_other_until_all_have_reloaded_their_rules() {
+    let _alone = ONE_TEST.lock();
+    let mut site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a site");
+    let named_counts = |site: &Site| -> Vec<usize> {
+        let ask = |index: usize| {
+            let machine = &site.machines[index];
+            let asking = machine.spawn(|node| async move { node.members_with_other_rules().await });
+            site.finish(asking).expect("an end").len()
+        };
+        site.present().into_iter().map(ask).collect()
+    };
+    assert_eq!(named_counts(&site), [0, 0, 0]);
+    site.edits.insert(Setting::DenyVersions);
+    site.kill(0);
+    assert_eq!(named_counts(&site), [0, 0]);
+    site.start_machine(0).expect("a start");
+    site.timeline.pass(AFTERMATH);
+    assert_eq!(named_counts(&site), [2, 1, 1]);
+    site.activate(Activation::Reload).expect("a reload");
+    assert_eq!(named_counts(&site), [0, 0, 0]);
 }
 
 /// Returns a site with a pulled, a kept and an imported version of the package, and two own versions.

@@ -10,7 +10,8 @@ use super::{Run, Step, lock_of, prepare_bundles};
 use crate::node::commands::{Bundle, targets_in};
 use crate::node::routes::NAME_LIFETIME;
 use crate::run::AFTERMATH;
-use crate::scenario::{CatchUp, Setup};
+use crate::scenario::setting::Setting;
+use crate::scenario::{Activation, CatchUp, Setup};
 use crate::world::catalog::{Repository, sha256};
 use crate::world::packages::{LockKind, Package};
 use crate::{ONE_TEST, offline_site};
@@ -85,6 +86,68 @@ fn a_denial_takes_only_its_version_from_each_member() {
         near.passes(&[Step::Keep(0, new), Step::Deny(new), Step::Withdraw(old), Step::Deny(old)]);
         let mut far = Run::start(kind, offline_site(1));
         far.passes(&[Step::ImportBoth(0, old, new), Step::Deny(new)]);
+    });
+}
+
+#[test]
+fn min_age_takes_the_young_crates_that_nobody_keeps() {
+    let _alone = ONE_TEST.lock();
+    let [_, young, youngest] = [0, 1, 2].map(|number| Package(LockKind::Cargo, number));
+    prepare_bundles(LockKind::Cargo);
+    for members in [1, 4] {
+        let mut run = Run::start(LockKind::Cargo, connected_site(members));
+        run.passes(&[Step::Pull(0, youngest), Step::MinAge, Step::Keep(1, young), Step::MinAge]);
+        run.passes(&[Step::Import(2, youngest), Step::Kill(0), Step::MinAge]);
+    }
+}
+
+#[test]
+fn no_member_leads_latest_to_a_denied_release() {
+    let _alone = ONE_TEST.lock();
+    let kind = LockKind::GitHub;
+    let [old, new] = [0, 1].map(|number| Package(kind, number));
+    let latest = kind.root() + "shop/tool/releases/latest/download/tool.bin";
+    for members in [1, 4] {
+        let mut run = Run::start(kind, connected_site(members));
+        let target = kind.root() + &new.files().pop().expect("a file").0;
+        run.site.service.state().redirects.insert(latest.clone(), target);
+        run.warm(0, latest.clone(), KeepDuration::Forever).expect("a keep");
+        for (is_down, denied) in [(false, old), (false, new), (true, old), (true, new)] {
+            run.site.service.state().is_down = is_down;
+            run.site.edits.insert(Setting::DenyLocked(denied));
+            run.site.activate(Activation::Reload).expect("a reload");
+            // Each member is asked until it remembers its answer.
+            for pick in 0..4 * members {
+                let path = latest.clone();
+                let download =
+                    run.spawn(pick, |node| async move { Ok(node.download_at(&path).await) });
+                let status = run.end(download).expect("an answer").err();
+                assert_eq!(status, (denied == new).then_some(403), "{denied:?}, down: {is_down}");
+            }
+            run.site.edits.remove(&Setting::DenyLocked(denied));
+        }
+    }
+}
+
+#[test]
+fn a_lock_is_exported_only_with_its_own_hashes() {
+    for_each_kind(|kind, [locked, imported, _]| {
+        prepare_bundles(kind);
+        let mut run = Run::start(kind, connected_site(4));
+        run.passes(&[Step::Keep(0, locked), Step::Export(1, locked)]);
+        run.passes(&[Step::Import(2, imported), Step::Export(3, imported)]);
+    });
+}
+
+#[test]
+fn a_private_mirror_behind_an_open_one_delivers_its_rows() {
+    for_each_kind(|kind, [_, new, _]| {
+        let mut near = Run::start(kind, connected_site(2));
+        let mut far = Run::start(kind, offline_site(1));
+        near.make_private();
+        far.make_private();
+        near.passes(&[Step::Keep(0, new), Step::Export(1, new)]);
+        deliver(&near, &mut far, None);
     });
 }
 

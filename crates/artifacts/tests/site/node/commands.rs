@@ -18,6 +18,7 @@ use straightway_artifacts::commands::{
 use straightway_artifacts::keep::messages::{
     ChoiceQuery, KeepRequest, KeepSummary, KeptChoice, LeaseRequest, LeaseResponse,
 };
+use straightway_artifacts::lock::IndexLocator;
 use straightway_artifacts::warm::{
     INDEX_QUERY_PREFIX, KeepDuration, KeepListFuture, Keeper, MIRROR_PATH_HEADER,
     MIRROR_QUERY_PREFIX, NodeReply, Platform, Transport, WarmError, WarmObserver, WarmOptions,
@@ -26,7 +27,7 @@ use straightway_artifacts::warm::{
 use straightway_artifacts::{KeepError, Requester, TagChanges};
 use straightway_cache::Purge;
 use straightway_mirrors::bundle::{EarlierFile, ImportMode};
-use straightway_mirrors::lock::LockFormat;
+use straightway_mirrors::lock::{LockFormat, LockedPackage};
 use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::mpsc;
@@ -356,6 +357,19 @@ impl Node {
         self.export_as(request).await
     }
 
+    /// `export --file`.
+    pub(crate) async fn export_lock(&self, lock: &str) -> CommandResult<Bundle> {
+        let mut locked = packages_in(lock)?;
+        IndexLocator {
+            routes: &self.proxy.routes.load(),
+            host: NODE_HOST,
+            public_url: None,
+            is_own_name: &|_| false,
+        }
+        .locate_all(&mut locked);
+        self.export_as(ExportRequest { locked, ..ExportRequest::default() }).await
+    }
+
     /// `export --kept`.
     pub(crate) async fn back_up(&self, since: BTreeSet<EarlierFile>) -> CommandResult<Bundle> {
         self.export_as(ExportRequest { kept: true, since, ..ExportRequest::default() }).await
@@ -397,11 +411,14 @@ impl Node {
 }
 
 pub(crate) fn targets_in(lock: &str) -> CommandResult<Vec<WarmTarget>> {
+    Ok(packages_in(lock)?.into_iter().map(Box::new).map(WarmTarget::Locked).collect())
+}
+
+fn packages_in(lock: &str) -> CommandResult<Vec<LockedPackage>> {
     let machines = Platform::machines(&[], &[])?;
     let no_includes = |_: &Path| Err(String::new());
     let format = LockFormat::of(lock).ok_or("no lock")?;
-    let packages = format.read(Path::new("lock"), lock, &machines, &no_includes)?.packages;
-    Ok(packages.into_iter().map(Box::new).map(WarmTarget::Locked).collect())
+    Ok(format.read(Path::new("lock"), lock, &machines, &no_includes)?.packages)
 }
 
 fn import_request(time: Option<HoldTime>) -> ImportRequest<'static> {

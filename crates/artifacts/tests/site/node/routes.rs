@@ -10,7 +10,8 @@ use straightway_proxy::route::{AgeLimit, HostHeader, MinAge, NoProxy, RouteSetti
 use straightway_proxy::route_tls;
 
 use crate::scenario::setting::Setting;
-use crate::world::packages::LockKind;
+use crate::world::catalog::Repository;
+use crate::world::packages::{LockKind, SECOND_CRATE_MS};
 use crate::world::releases::TEAM;
 use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN};
 
@@ -44,12 +45,17 @@ impl MirrorSettings {
         let mut routes = Vec::new();
         for kind in kinds {
             // It comes first, because the keys of an origin are attributed to its first mirror.
-            if self.edits.contains(&Setting::OpenRoutes) {
+            if self.edits.contains(&Setting::OpenRoutes) || self.is_private(kind) {
                 routes.push(self.open_route(kind, routes.len() + 1));
             }
             routes.push(self.route(kind));
         }
         routes
+    }
+
+    fn is_private(&self, kind: &str) -> bool {
+        self.edits.contains(&Setting::PrivateLockMirrors)
+            && LockKind::ALL.map(LockKind::preset).contains(&kind)
     }
 
     /// The program finds the position of the `stricter` mirror by comparing the readers of the routes.
@@ -84,12 +90,26 @@ impl MirrorSettings {
         for setting in &self.edits {
             match setting {
                 Setting::DenyLocked(version) if version.0.preset() == kind => {
-                    let rule = route.version_pattern(&version.name()).expect("a pattern");
+                    deny(&mut route, &version.name());
+                }
+                Setting::DenyImage(number) if kind == "docker" => {
+                    deny(&mut route, &Repository::Image.version(*number).name());
+                }
+                Setting::MinAgeOfCrates if kind == "crates" => {
+                    let limit = AgeLimit::Since(SECOND_CRATE_MS - 1000);
+                    let min_age = MinAge { limit, text: "2001-12-31".to_owned() };
                     let mirror = route.mirror.as_mut().expect("a mirror");
-                    mirror.rules.get_or_insert_default().deny.push(rule);
+                    mirror.rules.get_or_insert_default().min_age = Some(min_age);
+                }
+                Setting::PrivateLockMirrors if self.is_private(kind) => {
+                    route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN));
                 }
                 // The patterns of the other settings are no names of those kinds.
-                Setting::LockMirrors | Setting::DenyLocked(_) => {}
+                Setting::LockMirrors
+                | Setting::DenyLocked(_)
+                | Setting::DenyImage(_)
+                | Setting::MinAgeOfCrates
+                | Setting::PrivateLockMirrors => {}
                 _ => self.edit(&mut route, kind, *setting),
             }
         }
@@ -180,6 +200,9 @@ impl MirrorSettings {
             | Setting::XetFrom
             | Setting::DenyVersions
             | Setting::DenyLocked(_)
+            | Setting::DenyImage(_)
+            | Setting::MinAgeOfCrates
+            | Setting::PrivateLockMirrors
             | Setting::MinAge
             | Setting::FurtherOrigin
             | Setting::NoRoute
@@ -188,4 +211,9 @@ impl MirrorSettings {
             | Setting::LockMirrors => {}
         }
     }
+}
+
+fn deny(route: &mut RouteSettings, version: &str) {
+    let rule = route.version_pattern(version).expect("a pattern");
+    route.mirror.as_mut().expect("a mirror").rules.get_or_insert_default().deny.push(rule);
 }

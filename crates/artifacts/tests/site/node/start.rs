@@ -113,6 +113,15 @@ impl Node {
     pub(crate) fn set_mirrors(&self, mirrors: &MirrorSettings) {
         self.proxy.set_routes(mirrors.routes(), &TLS);
     }
+
+    /// The other members that health names for their rules.
+    pub(crate) async fn members_with_other_rules(&self) -> Vec<u64> {
+        straightway_proxy::members_with_other_rules(&self.proxy)
+            .await
+            .into_values()
+            .flatten()
+            .collect()
+    }
 }
 
 async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError> {

@@ -45,6 +45,12 @@ pub(crate) enum Setting {
     MinAge,
     /// One version at its mirror among [`Self::LockMirrors`].
     DenyLocked(Package),
+    /// One version of the image, by its digest.
+    DenyImage(u8),
+    /// Every crate but the first is too young.
+    MinAgeOfCrates,
+    /// The mirrors among [`Self::LockMirrors`] have credentials, and each has an open route before it.
+    PrivateLockMirrors,
 }
 
 impl Setting {

@@ -3,7 +3,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Cursor, Write as _};
 
 use bytes::Bytes;
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
+use md5::Md5;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -15,6 +16,8 @@ use super::catalog::{VERSIONS, sha256};
 use super::service::{Document, Service};
 
 const MODULE: &str = "shop.test/Lib";
+/// When the second version of the crate was published, in Unix milliseconds. The others are a year from it.
+pub(crate) const SECOND_CRATE_MS: u64 = 1_009_843_200_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockKind {
@@ -216,7 +219,8 @@ impl Package {
         match self.0 {
             LockKind::Cargo => {
                 let features = json!({ "default": ["heavy"], "heavy": [] });
-                json!({ "name": "Inflector", "vers": version, "deps": [], "cksum": digest, "features": features, "yanked": false })
+                let published = format!("200{}-01-01T00:00:00Z", self.1 + 1);
+                json!({ "name": "Inflector", "vers": version, "deps": [], "cksum": digest, "features": features, "yanked": false, "pubtime": published })
             }
             LockKind::Conda => {
                 json!({ "name": "lib", "version": version, "build": "0", "build_number": 0, "depends": ["base >=1"], "sha256": digest, "size": size })
@@ -237,6 +241,11 @@ impl Package {
             LockKind::GitHub => None,
             _ => Some(sha256(&self.payload())),
         }
+    }
+
+    /// The MD5 that conda's older locks state in place of [`Self::locked_hash`].
+    pub(crate) fn md5(self) -> String {
+        HEXLOWER.encode(&Md5::digest(self.payload()))
     }
 
     /// Its lines in a lock. `mirror` is the URL of its mirror.
