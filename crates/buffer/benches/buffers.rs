@@ -60,6 +60,34 @@ mod buffer_pool {
     }
 }
 
+/// 440 bytes in short pieces by `io::Write`, as a serialiser writes them. `cargo xtask bench writes` uses serde_json and mimalloc.
+#[divan::bench_group(sample_size = 1000, min_time = 0.3, threads = [1, 2])]
+mod short_writes {
+    use std::io::Write;
+
+    use straightway_buffer::{BufferPool, PoolConfig};
+
+    use super::{Bencher, black_box};
+
+    fn fill(mut buffer: impl Write) {
+        for _ in 0..110 {
+            buffer.write_all(black_box(b"word")).expect("fits");
+        }
+        black_box(buffer);
+    }
+
+    #[divan::bench]
+    fn pooled(bencher: Bencher<'_, '_>) {
+        let pool = BufferPool::new(PoolConfig::packets()).expect("a pool");
+        bencher.bench(|| fill(pool.acquire(1024).expect("a buffer")));
+    }
+
+    #[divan::bench]
+    fn allocated() {
+        fill(Vec::with_capacity(1024));
+    }
+}
+
 /// Making a buffer for a transfer of more than 10 KB, filling it and freeing it.
 #[divan::bench_group(min_time = 0.2)]
 mod mapped_vs_heap {

@@ -165,8 +165,8 @@ impl FixedBuffer for PooledBuffer {
 
     #[inline]
     fn spare(&mut self) -> &mut [u8] {
-        let filled = self.len;
-        &mut self.as_mut_capacity()[filled..]
+        let end = self.start + self.len;
+        self.block.bytes_mut().get_mut(end..).unwrap_or_default()
     }
 
     #[inline]
