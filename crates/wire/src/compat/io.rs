@@ -10,6 +10,8 @@ use crate::kind::MessageType;
 
 /// Reads one message from `stream`, with the default limits and timeouts. Use [`read_message_with`] to configure them.
 ///
+/// A keep-alive heartbeat between the chunks of a long message is skipped. Any other message there is an error.
+///
 /// # Errors
 /// As [`read_message_with`].
 pub async fn read_message_zero_copy<R: AsyncRead + Unpin>(

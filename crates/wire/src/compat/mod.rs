@@ -3,6 +3,8 @@
 //! In this module, messages and RPC calls are values that own or borrow their data. Each function reads, writes or handles one of them with
 //! the default settings. The rest of the crate does not use this module, and works with [`Frame`](crate::Frame), views into its bytes, and
 //! [`Segments`](crate::Segments). Both APIs use the same wire format, so each end of a connection can use either.
+//! The exception is a sender that puts other messages than keep-alive heartbeats between the chunks of a long one. Its peer needs a
+//! [`MessageReader`](crate::MessageReader).
 //!
 //! ```
 //! use straightway_wire::compat::raft_utils::create_raft_rpc_request;

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::Instant;
 
 use super::{IoConfig, with_timeout, with_tracked_timeout};
 use crate::assembler::ChunkAssembler;
@@ -10,28 +11,26 @@ use crate::error::WireError;
 use crate::frame::{check_len, verify};
 use crate::gather::GatherBuffer;
 use crate::header::{MIN_HEADER_SIZE, MessageHeader, StreamPart, StreamRole};
+use crate::kind::MessageType;
 use crate::limits::{CHUNK_BYTES, MAX_HEADER_SIZE};
 
 /// Reads one message, whole or in chunks, and not a byte beyond it. Memory grows with the bytes that arrive.
 ///
-/// For streams that carry one message after the other. If other messages may come between the chunks of a long one, use
-/// a [`super::MessageReader`].
+/// For streams that carry one message after the other. A [`MessageType::Heartbeat`] between the chunks of a long message is skipped. It gets
+/// no echo, and does not extend the message's timeout. If other messages may come between the chunks, such as Raft's own heartbeats, use a
+/// [`super::MessageReader`], which delivers them.
 ///
 /// # Errors
-/// Every fault of a frame, [`WireError::Timeout`], [`WireError::Closed`], [`WireError::Io`].
+/// Every fault of a frame, [`WireError::Timeout`], [`WireError::Closed`], [`WireError::Io`]. [`WireError::Stream`] for another message
+/// between the chunks.
 pub async fn read_message_with<R: AsyncRead + Unpin>(
     stream: &mut R,
     config: &IoConfig,
 ) -> Result<(MessageHeader, Bytes), WireError> {
     let header = read_header(stream, config, config.idle).await?;
     let Some(first) = header.stream else {
-        let mut gather = GatherBuffer::new(header.payload_len as usize);
-        let len = header.payload_len as usize;
-        let mut left = config.patience(len);
-        read_payload(stream, config, &mut gather, len, &mut left).await?;
-        let payload = gather.finish();
-        verify(&header, &payload)?;
-        return Ok((header, payload));
+        let mut left = config.patience(header.payload_len as usize);
+        return Ok((header, read_whole_payload(stream, config, &header, &mut left).await?));
     };
     let mut assembler = ChunkAssembler::new(config.limits);
     let mut header = header;
@@ -51,11 +50,48 @@ pub async fn read_message_with<R: AsyncRead + Unpin>(
         if assembler.incomplete_count() == 0 {
             return Err(WireError::Stream { id: part.id, reason: "was abandoned by its sender" });
         }
-        header = read_header(stream, config, Some(config.timeout)).await?;
+        header = read_header_after_heartbeats(stream, config, &mut left).await?;
         let next: Option<StreamPart> = header.stream.filter(|next| next.id == first.id);
         let reason = "has another message between its chunks; read it with a MessageReader";
         part = next.ok_or(WireError::Stream { id: first.id, reason })?;
     }
+}
+
+/// Reads the header of the next frame that is not a heartbeat. Subtracts the time that heartbeats take from `left`, the message's remaining
+/// timeout, so that they cannot keep a message open forever.
+async fn read_header_after_heartbeats<R: AsyncRead + Unpin>(
+    stream: &mut R,
+    config: &IoConfig,
+    left: &mut Duration,
+) -> Result<MessageHeader, WireError> {
+    loop {
+        let started = Instant::now();
+        let header = read_header(stream, config, Some(config.timeout)).await?;
+        if header.msg_type != MessageType::Heartbeat {
+            return Ok(header);
+        }
+        let mut payload_left = *left;
+        read_whole_payload(stream, config, &header, &mut payload_left).await?;
+        let waited = started.elapsed();
+        *left = left
+            .checked_sub(waited)
+            .ok_or(WireError::Timeout { step: "reading a chunk", waited })?;
+    }
+}
+
+/// Reads and verifies the payload of a message that is one frame.
+async fn read_whole_payload<R: AsyncRead + Unpin>(
+    stream: &mut R,
+    config: &IoConfig,
+    header: &MessageHeader,
+    left: &mut Duration,
+) -> Result<Bytes, WireError> {
+    let len = header.payload_len as usize;
+    let mut gather = GatherBuffer::new(len);
+    read_payload(stream, config, &mut gather, len, left).await?;
+    let payload = gather.finish();
+    verify(header, &payload)?;
+    Ok(payload)
 }
 
 async fn read_header<R: AsyncRead + Unpin>(

@@ -346,7 +346,7 @@ async fn interleaved_messages_need_a_message_reader() {
     let payload = noise(LARGE_MESSAGE_THRESHOLD + 1);
     let message = ZeroCopyMessage::new_borrowed(MessageType::Request, None, &payload);
     write_message_zero_copy(&mut wire, &message).await.expect("written");
-    let (between, _) = samples::encoded(&Frame::new(MessageType::Heartbeat, None, Bytes::new()));
+    let (between, _) = samples::encoded(&Frame::new(MessageType::RaftMessage, None, Bytes::new()));
     // Behind the first chunk: what is left is a chunk of one byte, and the end.
     let tail = wire.split_off(wire.len() - (26 + 1) - 29);
     wire.extend_from_slice(&between);
@@ -355,7 +355,7 @@ async fn interleaved_messages_need_a_message_reader() {
     assert!(matches!(error, WireError::Stream { id: 0, .. }), "{error}");
     let mut reader = MessageReader::new(&wire[..], IoConfig::default());
     let first = reader.next().await.expect("sound").expect("a message");
-    assert_eq!(first.header.msg_type, MessageType::Heartbeat);
+    assert_eq!(first.header.msg_type, MessageType::RaftMessage);
     assert_eq!(reader.next().await.expect("sound").expect("a message").payload, payload);
 }
 
