@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use divan::{Bencher, black_box};
 use raft::prelude::{Entry, Message, MessageType as RaftType};
+use straightway_wire::compat::{self, raft_utils::create_raft_rpc_request};
 use straightway_wire::{Limits, MessageHeader, MessageParser, MessageType, Segments};
 
 /// Bytes of the one entry that a message carries.
@@ -78,4 +79,22 @@ mod message_parse {
             deserialize_raft_message_fast(frame.payload).expect("sound")
         });
     }
+}
+
+/// An entry of 1 MiB by the calls of `compat`, through memory. `cargo xtask bench everyday wire` uses a socket, beside prost.
+#[divan::bench]
+fn compat_round_trip(bencher: Bencher<'_, '_>) {
+    let message = append(1 << 20);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let mut stream = Vec::new();
+    bencher.bench_local(|| {
+        runtime.block_on(async {
+            let request = create_raft_rpc_request(&message, None).expect("encoded");
+            stream.clear();
+            compat::write_message_zero_copy(&mut stream, &request).await.expect("written");
+            let (_, payload) =
+                compat::read_message_zero_copy(&mut &stream[..]).await.expect("read");
+            black_box(compat::deserialize_raft_message_fast(&payload).expect("sound"));
+        });
+    });
 }

@@ -31,6 +31,7 @@ fn entries_are_never_copied_and_heartbeats_cost_nothing() {
     appends();
     contiguous();
     borrowed();
+    long_borrowed();
 }
 
 fn heartbeats() {
@@ -124,6 +125,26 @@ fn borrowed() {
     assert!(allocations <= 3, "{allocations}");
     assert_eq!(back, append(64, 1024));
     assert_eq!(copied().gather - before, bytes.len() as u64, "copied once, and counted");
+}
+
+fn long_borrowed() {
+    let encoded = |len| serialize_raft_message_fast(&append(1, len)).expect("encoded");
+    let decode = |bytes: &Bytes| deserialize_raft_message_fast(&bytes[..]).expect("sound");
+    let allocated_bytes = |bytes: &Bytes| {
+        let watch = ALLOCATOR.watch();
+        let back = decode(bytes);
+        let (_, allocated) = watch.finish();
+        assert!(back == self::decode(bytes));
+        allocated
+    };
+    let long = encoded(1 << 20);
+    drop(decode(&long));
+    assert!(allocated_bytes(&encoded((1 << 20) + 9)) < 100_000, "the last copy's memory is reused");
+    let held = decode(&long);
+    assert!(allocated_bytes(&encoded(1_000_000)) >= 1_000_000, "but not while it is in use");
+    assert!(held == append(1, 1 << 20));
+    drop(held);
+    assert!(allocated_bytes(&encoded(200_000)) >= 200_000, "nor for a much shorter message");
 }
 
 #[test]

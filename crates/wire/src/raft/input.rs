@@ -2,7 +2,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use straightway_buffer::{Reason, count_copied};
+
+use super::input_copy::copy_input;
 
 mod sealed {
     pub trait Sealed {}
@@ -47,11 +48,7 @@ macro_rules! borrowed {
             }
 
             fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes {
-                let whole = shared.get_or_insert_with(|| {
-                    count_copied(self.len(), Reason::Gather);
-                    Bytes::copy_from_slice(self.as_ref())
-                });
-                whole.slice(range)
+                shared.get_or_insert_with(|| copy_input(self.as_ref())).slice(range)
             }
         }
     };

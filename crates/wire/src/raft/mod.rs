@@ -8,6 +8,7 @@ mod encode;
 mod facts;
 mod field;
 mod input;
+mod input_copy;
 mod kinds;
 mod proto;
 mod sink;
