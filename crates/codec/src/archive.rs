@@ -56,6 +56,9 @@ pub trait WireType:
 }
 
 /// The rkyv encoding.
+///
+/// A bare archive does not name its type, so **that of another type with the same layout decodes without an error**, to a wrong value. An
+/// [`Envelope`](crate::Envelope) names the type.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RkyvCodec;
 

@@ -19,8 +19,8 @@
 //!
 //! # Programs with rkyv archives of their own
 //!
-//! With the feature `unaligned`, archives that the program wrote before it depended on this crate fail to validate, or give
-//! wrong values. Cargo builds rkyv once for the whole program, with the features that any crate asks for. If [`compat`] and
+//! With the feature `unaligned`, archives that the program wrote before it depended on this crate give wrong values without
+//! an error, or fail to validate. Cargo builds rkyv once for the whole program, with the features that any crate asks for. If [`compat`] and
 //! [`ws`] are enough, set `default-features = false`.
 //!
 //! Otherwise, depend on rkyv from another source than the registry. Cargo then builds it a second time, with its own
@@ -32,26 +32,7 @@
 //! straightway-codec = { git = "https://github.com/straightway-cache/straightway" }
 //! ```
 //!
-//! Types for the wire are then derived with the [`rkyv`] of this crate:
-//!
-//! ```
-//! use straightway_codec::{WireType, rkyv};
-//!
-//! #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, serde::Serialize, serde::Deserialize)]
-//! #[rkyv(crate = straightway_codec::rkyv)]
-//! struct Price {
-//!     cents: u32,
-//! }
-//!
-//! impl WireType for Price {
-//!     const NAME: &'static str = "price";
-//!     const VERSION: u16 = 1;
-//!
-//!     fn example() -> Self {
-//!         Self { cents: 1 }
-//!     }
-//! }
-//! ```
+//! Types for the wire are then derived with the [`rkyv`] of this crate, as in the first example.
 //!
 //! To get a compile error instead, enable rkyv's feature `aligned`, which cannot be combined with `unaligned`.
 //!

@@ -55,7 +55,8 @@ macro_rules! stateless {
 
 /// A codec that encodes any [`Archivable`] type as an rkyv archive of up to 2 GiB.
 ///
-/// Decoding validates the bytes, with a [limit on depth](Archivable). They may start at any address.
+/// Decoding validates the bytes, with a [limit on depth](Archivable). They may start at any address. An archive does not name its type,
+/// so **that of another type with the same layout decodes without an error**, to a wrong value.
 pub struct RkyvCodec<T>(PhantomData<fn() -> T>);
 
 /// JSON through serde, for peers that cannot read archives.
