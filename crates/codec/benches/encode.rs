@@ -16,7 +16,7 @@ fn main() {
 }
 
 /// Times `encode`. Each result is dropped at once, as a sender would.
-fn measure<T: Payload, R>(bencher: Bencher<'_, '_>, len: usize, encode: impl Fn(&T) -> R) {
+fn measure<T: Payload, R>(bencher: Bencher<'_, '_>, len: usize, mut encode: impl FnMut(&T) -> R) {
     let value = T::of_len(len);
     drop(encode(&value));
     bencher.bench_local(|| drop(black_box(encode(black_box(&value)))));
@@ -32,6 +32,14 @@ fn pooled_encode<T: Payload>(bencher: Bencher<'_, '_>, len: usize) {
 fn compat_encode<T: Payload>(bencher: Bencher<'_, '_>, len: usize) {
     let codec = compat::RkyvCodec::new();
     measure(bencher, len, |value: &T| compat::Codec::encode(&codec, value).expect("encoded"));
+}
+
+#[divan::bench(types = [Numbers, Names, Text, Bytes], args = SIZES)]
+fn system_encode<T: Payload>(bencher: Bencher<'_, '_>, len: usize) {
+    let mut system = compat::ZeroCopySystem::new(0);
+    system.registry.register_type::<T>(T::NAME, 1).expect("registered");
+    let peer = compat::Peer::new(compat::Encoding::Rkyv);
+    measure(bencher, len, |value: &T| system.encode(T::NAME, value, &peer).expect("encoded"));
 }
 
 #[divan::bench(types = [Numbers, Names, Text, Bytes], args = SIZES)]

@@ -38,6 +38,7 @@ impl TypeLabel {
     }
 
     /// Overwrites the first [`ALIGNMENT`] bytes of `message` with the label.
+    #[inline]
     pub(super) fn write(self, message: &mut [u8]) {
         let len = u32::try_from(message.len()).unwrap_or(u32::MAX);
         message[..8].copy_from_slice(&MAGIC);

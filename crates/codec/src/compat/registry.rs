@@ -1,6 +1,7 @@
 //! Types by name, and the validation of their archives.
 use std::any::{self, TypeId};
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::archive::{self, Archivable};
 use super::error::{RegistryError, ValidationError};
@@ -9,6 +10,8 @@ use crate::name::TypeNames;
 
 /// Maximum number of types in a registry. The same limit applies to aliases.
 const MAX_NAMES: usize = 1 << 16;
+
+static NEXT_REGISTRATION_ID: AtomicU64 = AtomicU64::new(1);
 
 /// A function that validates bytes. Implemented for every cloneable closure with this signature.
 pub trait ValidationFn: Fn(&[u8]) -> Result<(), ValidationError> + Send + Sync {
@@ -59,6 +62,8 @@ pub struct TypeRegistry {
 /// A registered name, with the Rust type that it stands for.
 #[derive(Debug, Clone)]
 pub(super) struct Registration {
+    /// Not zero, and unique in the process, so that it stands for the name even if a system's registry is replaced.
+    pub(super) id: u64,
     pub(super) info: TypeInfo,
     pub(super) label: TypeLabel,
     /// The id of the archived type, because types that share it are interchangeable on the wire.
@@ -96,7 +101,9 @@ impl TypeRegistry {
             validation_fn: Some(Box::new(validate)),
         };
         let archived = typeid::of::<T::Archived>();
-        let registration = Registration { info, label, archived, rust_name: any::type_name::<T>() };
+        let id = NEXT_REGISTRATION_ID.fetch_add(1, Ordering::Relaxed);
+        let registration =
+            Registration { id, info, label, archived, rust_name: any::type_name::<T>() };
         self.names.types.insert(name.to_owned(), registration);
         Ok(())
     }
@@ -126,6 +133,7 @@ impl TypeRegistry {
         }
     }
 
+    #[inline]
     pub(super) fn require(&self, type_name: &str) -> Result<&Registration, ValidationError> {
         self.names
             .find(type_name)

@@ -94,6 +94,7 @@ impl ZeroCopySystem {
     ///
     /// # Errors
     /// [`CodecError::SerializationFailed`], also if the name is not registered for `T` or a type with the same archived type.
+    #[inline]
     pub fn encode<T: Archivable + Serialize>(
         &mut self,
         type_name: &str,
@@ -102,10 +103,11 @@ impl ZeroCopySystem {
     ) -> Result<(Encoding, Vec<u8>), CodecError> {
         let registration = self.registry.require(type_name).map_err(CodecError::serialization)?;
         registration.check::<T>().map_err(CodecError::SerializationFailed)?;
-        let Registration { info, label, .. } = registration;
-        let plan = self.plan(&info.name);
-        let started = Instant::now();
-        let allocate = |len| self.allocate(plan, len);
+        let label = registration.label;
+        let record = self.optimizer.registered_record(registration);
+        let plan = record.as_ref().map(|record| record.plan).unwrap_or_default();
+        let started = record.as_ref().and_then(|record| record.start_timing());
+        let allocate = |len| allocate(&self.pool, plan, len);
         let (encoding, mut message) = match peer.encoding() {
             Encoding::Json => (Encoding::Json, encode_json(value, allocate)?),
             Encoding::Rkyv => match archive::encode(&[0; ALIGNMENT], value, allocate) {
@@ -117,14 +119,13 @@ impl ZeroCopySystem {
                 }
             },
         };
-        self.optimizer.record_serialization(&info.name, message.len(), started.elapsed());
+        if let Some(record) = record {
+            record.add(message.len(), started.map(|started| started.elapsed()));
+        }
         if encoding == Encoding::Rkyv {
             label.write(&mut message);
             if plan.compress_from.is_some_and(|threshold| message.len() >= threshold) {
-                label.compress(&mut message)?;
-                if !plan.pool {
-                    message.shrink_to(plan.reserve.unwrap_or(0));
-                }
+                message = compressed(message, label, plan)?;
             }
         }
         Ok((encoding, message))
@@ -141,12 +142,16 @@ impl ZeroCopySystem {
     ) -> Result<(Encoding, Vec<u8>), CodecError> {
         let registration = self.registry.require(type_name).map_err(CodecError::serialization)?;
         registration.check::<T>().map_err(CodecError::SerializationFailed)?;
-        let plan = self.plan(&registration.info.name);
+        let plan = self
+            .optimizer
+            .record(&registration.info.name)
+            .map(|record| record.plan)
+            .unwrap_or_default();
         let Some(ttl) = plan.keep_for else { return self.encode(type_name, value, peer) };
         let Registration { label, archived, .. } = *registration;
         let key = MessageKey { key, label, archived, encoding: peer.encoding(), plan };
         if let Some(cached) = self.cache.find(&key, Instant::now()) {
-            let mut message = self.allocate(plan, cached.len());
+            let mut message = allocate(&self.pool, plan, cached.len());
             message.extend_from_slice(cached);
             return Ok((key.encoding, message));
         }
@@ -160,6 +165,19 @@ impl ZeroCopySystem {
 
     /// Decodes `data` from `peer` as the type registered as `type_name`. If `data` is an invalid rkyv archive, later messages to the peer
     /// are encoded as JSON until the peer sends a valid archive.
+    ///
+    /// **`T` is not checked against the registered type**, so that a receiver can use a type of its own. Any `T` of the same layout is
+    /// accepted, and may give a wrong value without an error:
+    ///
+    /// ```
+    /// # use straightway_codec::compat::*;
+    /// # let mut system = ZeroCopySystem::new(0);
+    /// # let mut peer = Peer::new(Encoding::Rkyv);
+    /// system.registry.register_type::<u64>("cents", 1)?;
+    /// let (encoding, bytes) = system.encode("cents", &320_u64, &peer)?;
+    /// assert_eq!(system.decode::<f64>("cents", encoding, &bytes, &mut peer)?, 1.58e-321);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
     /// [`CodecError::DeserializationFailed`], also if the name is not registered or the message names another type.
@@ -181,19 +199,29 @@ impl ZeroCopySystem {
         }
         decoded
     }
+}
 
-    fn plan(&self, type_name: &str) -> PlanOverrides {
-        PlanOverrides::from_strategies(self.optimizer.optimization_strategies(type_name))
+/// Returns an empty vector with capacity for at least `len` bytes, following the type's `PreAllocate` and `UsePool` strategies.
+#[inline]
+fn allocate(pool: &Mutex<MemoryPool>, plan: PlanOverrides, len: usize) -> Vec<u8> {
+    let capacity = len.max(plan.reserve.unwrap_or(0));
+    if !plan.pool {
+        return Vec::with_capacity(capacity);
     }
+    // Round the capacity up to a power of two. The pool reuses a vector only for exactly the same capacity, and unrounded sizes rarely
+    // repeat.
+    lock(pool).take(capacity.checked_next_power_of_two().unwrap_or(capacity))
+}
 
-    /// Returns an empty vector with capacity for at least `len` bytes, following the type's `PreAllocate` and `UsePool` strategies.
-    fn allocate(&self, plan: PlanOverrides, len: usize) -> Vec<u8> {
-        let capacity = len.max(plan.reserve.unwrap_or(0));
-        if !plan.pool {
-            return Vec::with_capacity(capacity);
-        }
-        // Round the capacity up to a power of two. The pool reuses a vector only for exactly the same capacity, and unrounded sizes rarely
-        // repeat.
-        lock(&self.pool).take(capacity.checked_next_power_of_two().unwrap_or(capacity))
+/// Compresses a labelled message if that shrinks it. Takes it by value, so that the caller's uncompressed messages can stay in registers.
+fn compressed(
+    mut message: Vec<u8>,
+    label: TypeLabel,
+    plan: PlanOverrides,
+) -> Result<Vec<u8>, CodecError> {
+    label.compress(&mut message)?;
+    if !plan.pool {
+        message.shrink_to(plan.reserve.unwrap_or(0));
     }
+    Ok(message)
 }

@@ -176,3 +176,23 @@ fn a_message_above_1_mib_is_not_cached() {
         assert_eq!(system.optimizer.type_stats("text").unwrap().serialization_count, count);
     }
 }
+
+#[test]
+fn each_name_keeps_its_own_statistics_across_many_types_and_replaced_registries() {
+    let mut system = ZeroCopySystem::new(0);
+    let mut names: Vec<String> = (0..40).map(|number| number.to_string()).collect();
+    for _ in 0..2 {
+        system.registry = ZeroCopySystem::new(0).registry;
+        names.reverse();
+        for name in &names {
+            system.registry.register_type::<u64>(name, 1).unwrap();
+        }
+        for name in names.iter().cycle().take(100 * names.len()) {
+            system.encode(name, &7_u64, &peer()).unwrap();
+        }
+    }
+    for name in &names {
+        let stats = system.optimizer.type_stats(name).unwrap();
+        assert_eq!((stats.serialization_count, stats.total_size), (200, 200 * 24));
+    }
+}
