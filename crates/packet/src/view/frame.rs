@@ -70,7 +70,8 @@ impl<'a> Frame<'a> {
     /// Parses all layers of an Ethernet frame.
     ///
     /// # Errors
-    /// Returns the error of the first layer that is truncated or invalid.
+    /// Returns the error of the first layer that is truncated or invalid. An IP packet that a capture's snap length has cut is
+    /// [`PacketError::Truncated`], even if all its headers are there.
     #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PacketError> {
         Self::check(bytes).map_err(|SilentFault| Self::diagnose_error(bytes))
