@@ -4,7 +4,9 @@
 #![allow(clippy::expect_used, reason = "a benchmark that cannot go on says so")]
 use divan::{Bencher, black_box};
 use straightway_packet::MacAddr;
+use straightway_packet::build::TcpPacketBuilder;
 use straightway_packet::overlay::{Control, Data, Heartbeat, Message, PacketType, ToUpstream};
+use straightway_packet::view::TcpFlags;
 
 const NEAR: MacAddr = MacAddr([2; 6]);
 const FAR: MacAddr = MacAddr([4; 6]);
@@ -70,6 +72,18 @@ mod flat_vs_nested {
     fn only_the_allocation(bencher: Bencher<'_, '_>) {
         measure(bencher, |_| Vec::<u8>::with_capacity(46));
     }
+}
+
+/// A new builder for each packet, as in a scan. `cargo xtask bench everyday packet` compares it with smoltcp.
+#[divan::bench(sample_size = 2000)]
+fn syn_to_a_new_address(bencher: Bencher<'_, '_>) {
+    let mut frame = [0; 64];
+    bencher.bench_local(|| {
+        let to = (black_box([10, 1, 2, 3]), 443).into();
+        let builder = TcpPacketBuilder::new(([10, 0, 0, 1], 40_000).into(), to).expect("IPv4");
+        let builder = builder.ethernet(NEAR, FAR).flags(TcpFlags::SYN).maximum_segment_size(1460);
+        builder.expect("fits").write_to(&[], black_box(&mut frame)).expect("fits")
+    });
 }
 
 /// The two passes over a payload that a builder makes, both with vector instructions.

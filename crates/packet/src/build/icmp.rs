@@ -30,6 +30,7 @@ impl PacketBuilder<EchoHeader> {
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.
+    #[inline]
     pub fn new(from: IpAddr, to: IpAddr, echo: Echo) -> Result<Self, PacketError> {
         Self::between(from, to, EchoHeader(echo))
     }

@@ -21,6 +21,7 @@ pub(super) struct OuterHeaders {
 }
 
 impl OuterHeaders {
+    #[inline]
     pub(super) fn new(addresses: Addresses) -> Self {
         Self {
             ethernet: None,
@@ -128,6 +129,7 @@ impl OuterHeaders {
 }
 
 /// Converts a length for a 16-bit field, and fails if it does not fit.
+#[inline]
 fn len_field(layer: &'static str, len: usize) -> Result<u16, PacketError> {
     u16::try_from(len).map_err(|_| PacketError::TooLong { layer, len, max: usize::from(u16::MAX) })
 }

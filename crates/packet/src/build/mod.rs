@@ -65,6 +65,7 @@ impl<T: sealed::Sealed> TransportHeader for T {}
 const MAX_HEADERS_BYTES: usize = 14 + 8 + 60 + 60;
 
 impl<T: TransportHeader> PacketBuilder<T> {
+    #[inline]
     fn between(from: IpAddr, to: IpAddr, transport: T) -> Result<Self, PacketError> {
         let addresses = match (from, to) {
             (IpAddr::V4(from), IpAddr::V4(to)) => Addresses::V4 { from, to },
@@ -198,8 +199,9 @@ impl<T: TransportHeader> PacketBuilder<T> {
     pub fn write_to(&self, payload: &[u8], out: &mut [u8]) -> Result<usize, PacketError> {
         let size = self.size(payload.len());
         let max = out.len();
-        let out =
-            out.get_mut(..size).ok_or(PacketError::TooLong { layer: "packet", len: size, max })?;
+        let Some(out) = out.get_mut(..size) else {
+            return Err(PacketError::TooLong { layer: "packet", len: size, max });
+        };
         let mut headers = [0; MAX_HEADERS_BYTES];
         let len = self.write_headers(&mut headers, payload)?;
         let mut out = FieldWriter(out);
@@ -246,11 +248,15 @@ impl HeaderOptions {
     }
 
     /// Appends `option`, and pads it with zeros to a multiple of four bytes. Fails if the options would exceed 40 bytes.
+    #[inline]
     fn push(&mut self, layer: &'static str, option: &[u8]) -> Result<(), PacketError> {
         let used = self.len;
         let len = used + option.len();
-        let too_long = PacketError::TooLong { layer, len, max: self.bytes.len() };
-        self.bytes.get_mut(used..len).ok_or(too_long)?.copy_from_slice(option);
+        let max = self.bytes.len();
+        let Some(place) = self.bytes.get_mut(used..len) else {
+            return Err(PacketError::TooLong { layer, len, max });
+        };
+        place.copy_from_slice(option);
         self.len = len.next_multiple_of(4);
         Ok(())
     }

@@ -29,6 +29,7 @@ impl PacketBuilder<TcpHeader> {
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.
+    #[inline]
     pub fn new(from: SocketAddr, to: SocketAddr) -> Result<Self, PacketError> {
         let header = TcpHeader {
             ports: ports(from, to),
@@ -83,6 +84,7 @@ impl PacketBuilder<TcpHeader> {
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
+    #[inline]
     pub fn maximum_segment_size(self, bytes: u16) -> Result<Self, PacketError> {
         let [high, low] = bytes.to_be_bytes();
         self.option(&[2, 4, high, low])
@@ -92,6 +94,7 @@ impl PacketBuilder<TcpHeader> {
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
+    #[inline]
     pub fn window_scale(self, shift: u8) -> Result<Self, PacketError> {
         self.option(&[1, 3, 3, shift])
     }
@@ -100,6 +103,7 @@ impl PacketBuilder<TcpHeader> {
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
+    #[inline]
     pub fn sack_permitted(self) -> Result<Self, PacketError> {
         self.option(&[1, 1, 4, 2])
     }
@@ -108,6 +112,7 @@ impl PacketBuilder<TcpHeader> {
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
+    #[inline]
     pub fn timestamps(self, value: u32, echo: u32) -> Result<Self, PacketError> {
         let mut option = [1, 1, 8, 10, 0, 0, 0, 0, 0, 0, 0, 0];
         option[4..8].copy_from_slice(&value.to_be_bytes());
@@ -120,6 +125,7 @@ impl PacketBuilder<TcpHeader> {
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
+    #[inline]
     pub fn option(mut self, option: &[u8]) -> Result<Self, PacketError> {
         self.transport.options.push(OPTIONS_LAYER, option)?;
         Ok(self)

@@ -29,6 +29,7 @@ impl PacketBuilder<UdpHeader> {
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.
+    #[inline]
     pub fn new(from: SocketAddr, to: SocketAddr) -> Result<Self, PacketError> {
         Self::between(from.ip(), to.ip(), UdpHeader { ports: ports(from, to) })
     }

@@ -65,6 +65,7 @@ impl Addresses {
         sum.finish()
     }
 
+    #[inline]
     pub(crate) fn add_pseudo_header(&self, sum: &mut Checksum, protocol: u8, len: usize) {
         match *self {
             Self::V4 { from, to } => {
