@@ -198,7 +198,8 @@ pub struct ZeroCopyStats {
     pub sendfile_transfers: u64,
     /// The total number of bytes sent in completed `sendfile` transfers.
     pub sendfile_bytes: u64,
-    /// The number of reads that fell back to copying, because the object was below `mmap_threshold` or could not be memory-mapped.
+    /// The number of reads that fell back to copying, because the object was below `mmap_threshold`, could not be memory-mapped, or would
+    /// have pinned too much space.
     pub mmap_skipped: u64,
 }
 

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
+use crate::locked_files::describe_refusal;
+
 /// Why a cache operation failed. Each message says what happened to what, and what to do about it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -89,8 +91,9 @@ pub enum CacheError {
         /// The object's length.
         len: u64,
     },
-    /// Another process holds the cache file, and has not released it within three seconds.
-    #[error("{} is in use by another process; stop it, or name another file", path.display())]
+    /// The cache file is locked, and was not released within three seconds. The message says whether the lock is that of another process,
+    /// or of an earlier cache in this one. A mapped body, an [`Object`](crate::Object) or a writer keeps its cache's lock.
+    #[error("{} {}", path.display(), describe_refusal(path))]
     InUse {
         /// The cache file.
         path: PathBuf,

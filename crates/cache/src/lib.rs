@@ -35,6 +35,7 @@ mod info;
 mod io;
 mod keys;
 mod list;
+mod locked_files;
 mod logged;
 mod memory;
 mod meta;

@@ -55,7 +55,8 @@ pub struct ZeroCopyStats {
     pub sendfile_transfers: u64,
     /// Bytes of the transfers in `sendfile_transfers`.
     pub sendfile_bytes: u64,
-    /// Reads that used `pread` instead of the memory mapping, because the object is smaller than `mmap_threshold`.
+    /// Reads that used `pread` instead of the memory mapping, because the object is smaller than `mmap_threshold`, cannot be mapped, or
+    /// would pin too much space.
     pub mmap_skipped: u64,
     /// Transfers by `writev` from the memory-mapped file or the RAM cache.
     pub writev_transfers: u64,

@@ -14,8 +14,13 @@ impl RawDiskCache {
     /// The body is copied instead if it is below [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), if the file is not mapped, or
     /// if the body cannot be [mapped contiguously](crate::Object::bytes).
     ///
+    /// Holding results does not stop stores. A mapped body pins each [segment](Self::segments) in which it lies as a whole, and a body is
+    /// copied if the pinned segments would exceed a limit. The limit is about a quarter of the space that is not kept, because stores in
+    /// progress may take the rest. One body is mapped at any size while no other is held. Only such a body, or a store of more than about two
+    /// thirds of the cache, can make a store wait for held results.
+    ///
     /// With [`adaptive`](crate::ZeroCopyConfig::adaptive) and the default threshold, shorter bodies are mapped too, to measure the cost
-    /// and where it is lower. They are copied again while the caller holds one for every 16 [regions](crate::CacheInfo::regions).
+    /// and where it is lower. They get only a quarter of that limit.
     ///
     /// A mapped body of any size keeps the file locked, even after the cache is dropped. Drop the body before you open the file again, or
     /// that fails with [`CacheError::InUse`]. [`Self::lookup`] returns a copy, which holds no lock.

@@ -5,33 +5,34 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use straightway_buffer::Reason;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::cache::held::HeldSegments;
 use crate::error::CacheError;
+use crate::format::part;
 use crate::info::CacheInfo;
 use crate::read::Object;
+use crate::segment::reserve::low_watermark;
 use crate::zero_copy::ReadPath;
+
+/// Bodies below the threshold are cheap to copy, so they are mapped only within this fraction of the limit on held regions.
+const SHORT_BODY_DIVISOR: u64 = 4;
 
 /// The lookups of one cache.
 #[derive(Debug)]
 pub(super) struct ZeroCopyLookups {
-    /// The regions that mapped bodies below the threshold may still pin. Without a limit, a caller that holds on to a few short bodies
-    /// could pin the whole cache. The limit is low, because a pin covers a segment of several regions.
-    spare_regions: Arc<Semaphore>,
-    region_bytes: u64,
+    held: Arc<HeldSegments>,
 }
 
 impl ZeroCopyLookups {
     pub(super) fn new(info: &CacheInfo) -> Self {
-        let spare_regions = Arc::new(Semaphore::new(info.regions as usize / 16));
-        Self { spare_regions, region_bytes: info.region_size }
+        Self { held: HeldSegments::new(info.regions) }
     }
 
     /// Returns the verified body of `object`.
     pub(super) async fn body(&self, object: &Object) -> Result<Bytes, CacheError> {
         let config = object.zero_copy_config();
         if object.len() >= config.mmap_threshold as u64 {
-            return verify_or_copy(object, object.bytes()).await;
+            return verify_or_copy(object, self.held.map(object, max_held_regions(object))).await;
         }
         if !config.adapts_whole_objects() {
             return verify_or_copy(object, None).await;
@@ -40,7 +41,11 @@ impl ZeroCopyLookups {
         let cold_reads = manager.counters.cold_reads.load(Ordering::Relaxed);
         let started = Instant::now();
         let should_map = manager.choose_lookup(object.len()) == ReadPath::Mapped;
-        let mapped = if should_map { self.map_within_limit(object) } else { None };
+        let mapped = if should_map {
+            self.held.map(object, max_held_regions(object) / SHORT_BODY_DIVISOR)
+        } else {
+            None
+        };
         let path = if mapped.is_some() { ReadPath::Mapped } else { ReadPath::Pread };
         let body = verify_or_copy(object, mapped).await?;
         // Waiting for the disk is not a cost of either path.
@@ -49,12 +54,16 @@ impl ZeroCopyLookups {
         }
         Ok(body)
     }
+}
 
-    fn map_within_limit(&self, object: &Object) -> Option<Bytes> {
-        let regions = u32::try_from(object.len().div_ceil(self.region_bytes)).ok()?;
-        let permit = self.spare_regions.clone().try_acquire_many_owned(regions).ok()?;
-        Some(Bytes::from_owner(BodyWithPermit { body: object.bytes()?, _permit: permit }))
-    }
+/// The regions that mapped bodies may pin: what the stores in progress leave at their limit, beside the kept
+/// objects and the room for eviction.
+fn max_held_regions(object: &Object) -> u64 {
+    let catalog = &object.reads().catalog;
+    let layout = &catalog.layout;
+    let kept_regions = catalog.kept_bytes().div_ceil(part::bytes_in_region(layout.region_size));
+    let regions = u64::from(layout.regions - low_watermark(layout.regions));
+    regions.saturating_sub(kept_regions) / 4
 }
 
 /// Returns the `mapped` body of `object` once it is verified, or a copy if there is none.
@@ -70,17 +79,6 @@ async fn verify_or_copy(object: &Object, mapped: Option<Bytes>) -> Result<Bytes,
     Ok(mapped)
 }
 
-struct BodyWithPermit {
-    body: Bytes,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for BodyWithPermit {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
-}
-
 #[cfg(test)]
 #[cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
 mod tests {
@@ -90,20 +88,26 @@ mod tests {
     use crate::RawDiskCache;
 
     #[tokio::test]
-    async fn held_bodies_below_the_threshold_pin_only_a_share_of_the_cache() {
+    async fn held_bodies_below_the_threshold_leave_most_of_the_limit_to_longer_ones() {
         let dir = tempfile::tempdir().expect("a folder");
-        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(64 << 20);
         let cache = builder.open().await.expect("opens");
-        cache.store("k", vec![7; 30_000].into()).await.expect("stored");
+        let keys: Vec<String> = (0..300).map(|key| key.to_string()).collect();
+        for key in &keys {
+            cache.store(key, vec![7; 30_000].into()).await.expect("stored");
+        }
+        cache.store("long", vec![7; 1 << 20].into()).await.expect("stored");
         for _ in 0..2 {
             let mut held = Vec::new();
-            for _ in 0..100 {
+            for key in &keys {
                 cache.zero_copy().observe_lookup(ReadPath::Pread, 30_000, Duration::from_hours(1));
                 cache.zero_copy().observe_lookup(ReadPath::Mapped, 30_000, Duration::ZERO);
-                held.push(cache.lookup_zero_copy("k").await.expect("read").expect("found"));
+                held.push(cache.lookup_zero_copy(key).await.expect("read").expect("found"));
             }
-            let mapped = held.iter().filter(|body| cache.locate(body).is_some());
-            assert_eq!(mapped.count(), cache.info().regions as usize / 16);
+            let mapped = held.iter().filter(|body| cache.locate(body).is_some()).count() as u64;
+            assert!((1..=cache.info().capacity / 16 / 30_000).contains(&mapped), "{mapped}");
+            let long = cache.lookup_zero_copy("long").await.expect("read").expect("found");
+            assert!(cache.locate(&long).is_some());
         }
     }
 }

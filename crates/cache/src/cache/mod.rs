@@ -1,6 +1,7 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
 mod hand_out;
+mod held;
 mod inspect;
 mod keep;
 mod listed;

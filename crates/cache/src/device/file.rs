@@ -14,6 +14,7 @@ use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::format::units::FOLIO_BYTES;
+use crate::locked_files::{LockedFile, is_locked_here, record_refusal};
 use crate::logged::LoggedResult as _;
 use crate::sys::file::{self, FileExt, ReadHandles, allocate, length};
 use crate::sys::identity::FileIdentity;
@@ -96,6 +97,8 @@ pub(crate) struct CacheFile {
     is_sendfile_safe: AtomicBool,
     read_now: NowaitReader,
     pub(crate) watch: DiskWatch,
+    /// The last field, so that it is dropped after the descriptors and the mapping, which hold the lock.
+    _locked: LockedFile,
 }
 
 /// The result of opening a file.
@@ -131,7 +134,7 @@ impl CacheFile {
             }
             Err(error) => return Err(io_error("opening the cache file")(error)),
         };
-        lock(path, || file::try_lock(&buffered))?;
+        let locked = lock(path, &buffered, file::try_lock)?;
         let (len, is_block_device) =
             length(&buffered).map_err(io_error("measuring the cache file"))?;
         let is_new = len == 0;
@@ -155,7 +158,7 @@ impl CacheFile {
             // Disable the kernel's read-ahead. The cache requests exactly the ranges that it needs, so read-ahead would only waste memory.
             page_cache::stop_read_ahead(&buffered);
         }
-        Ok(OpenedFile { file: Self::new(buffered, direct, len), is_new })
+        Ok(OpenedFile { file: Self::new(buffered, direct, len, locked), is_new })
     }
 
     /// Opens an existing file and locks it against writers. Without write permission, all reads go through the page cache.
@@ -164,17 +167,18 @@ impl CacheFile {
             move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source }
         };
         let buffered = File::open(path).map_err(io_error("opening the cache file"))?;
-        lock(path, || file::try_lock_for_reading(&buffered))?;
+        let locked = lock(path, &buffered, file::try_lock_for_reading)?;
         let (len, _) = length(&buffered).map_err(io_error("measuring the cache file"))?;
         page_cache::stop_read_ahead(&buffered);
         Ok(Self::new(
             buffered,
             page_cache::open_direct(path).ok_or_log("direct I/O is unavailable"),
             len,
+            locked,
         ))
     }
 
-    fn new(buffered: File, direct: Option<File>, size: u64) -> Self {
+    fn new(buffered: File, direct: Option<File>, size: u64, locked: LockedFile) -> Self {
         Self {
             buffered,
             direct,
@@ -185,6 +189,7 @@ impl CacheFile {
             is_sendfile_safe: AtomicBool::new(false),
             read_now: NowaitReader::default(),
             watch: DiskWatch::default(),
+            _locked: locked,
         }
     }
 
@@ -480,22 +485,32 @@ impl Device for CacheFile {
 
 /// Locks the file at `path`, retrying for up to [`LOCK_TIMEOUT`]. A conflicting lock may be temporary: a killed process holds its lock
 /// until its `io_uring` reads finish, and udev briefly locks a block device after each change.
-fn lock(path: &Path, try_lock: impl Fn() -> Result<(), TryLockError>) -> Result<(), CacheError> {
+fn lock(
+    path: &Path,
+    file: &File,
+    try_lock: impl Fn(&File) -> Result<(), TryLockError>,
+) -> Result<LockedFile, CacheError> {
+    let io_error = |source| CacheError::Io {
+        what: "locking the cache file",
+        path: path.to_path_buf(),
+        source,
+    };
+    let identity = file::identity(file).map_err(io_error)?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
-        match try_lock() {
-            Ok(()) => return Ok(()),
+        // Look before and after the attempt, because another thread may lock or release the file meanwhile.
+        let was_locked_here = is_locked_here(identity);
+        match try_lock(file) {
+            Ok(()) => return Ok(LockedFile::new(identity)),
             // Poll until the deadline, because a blocking `flock` has no timeout.
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
                 std::thread::sleep(LOCK_TIMEOUT / 300);
             }
             Err(TryLockError::WouldBlock) => {
+                record_refusal(path, was_locked_here || is_locked_here(identity));
                 return Err(CacheError::InUse { path: path.to_path_buf() });
             }
-            Err(TryLockError::Error(source)) => {
-                let path = path.to_path_buf();
-                return Err(CacheError::Io { what: "locking the cache file", path, source });
-            }
+            Err(TryLockError::Error(source)) => return Err(io_error(source)),
         }
     }
 }

@@ -119,6 +119,12 @@ impl Object {
         self.0.part_pins.as_ref()
     }
 
+    /// The first region of the segment of each pin that this handle holds. A segment may have two of them.
+    pub(crate) fn pinned_segments(&self) -> impl Iterator<Item = u32> {
+        let of_parts = self.part_pins().into_iter().flat_map(|pins| &pins.locations.segments);
+        of_parts.map(|(first_region, _)| *first_region).chain([self.0.first_region])
+    }
+
     pub(crate) fn reads(&self) -> &Arc<ReadContext> {
         &self.0.reads
     }

@@ -31,7 +31,7 @@ const PIN_MASK: u64 = ((1 << PIN_BITS) - 1) << SEQ_BITS;
 const STATE_SHIFT: u32 = SEQ_BITS + PIN_BITS;
 /// Maximum number of pins per segment. A pin attempt increments the count before checking this limit, so the limit is far below the value
 /// at which the count would overflow.
-const MAX_PINS: u64 = 1 << 20;
+pub(crate) const MAX_PINS: u64 = 1 << 20;
 
 const FREE: u64 = 0;
 const OPEN: u64 = 1;
@@ -149,6 +149,19 @@ impl PinTable {
 
     pub(crate) fn is_pinned(&self, first_region: u32) -> bool {
         pins(self.words[first_region as usize].load(Ordering::Acquire)) > 0
+    }
+
+    /// Whether space may still be allocated in a segment.
+    pub(crate) fn is_open(&self, first_region: u32) -> bool {
+        state(self.words[first_region as usize].load(Ordering::Acquire)) == OPEN
+    }
+
+    /// Returns an upper bound for the number of regions in a pinned segment. Free regions behind it count too, if an earlier segment with
+    /// the same first region had them.
+    pub(crate) fn region_count(&self, first_region: u32) -> u32 {
+        let leaders = self.leaders[first_region as usize..].iter();
+        let members = leaders.take_while(|leader| leader.load(Ordering::Acquire) == first_region);
+        u32::try_from(members.count()).unwrap_or(u32::MAX)
     }
 
     /// Whether a segment is about to be freed.

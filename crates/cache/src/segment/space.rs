@@ -148,7 +148,7 @@ pub(crate) struct SpaceMap {
 
 /// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
 /// whole, so they should stay small.
-const MAX_EXTENDED_REGIONS: u32 = 4;
+pub(crate) const MAX_EXTENDED_REGIONS: u32 = 4;
 /// A segment may be extended for a write that does not fit only if more than `1 / MAX_WASTE_DIVISOR` of the segment is still free. A
 /// smaller remainder is left unused, because longer segments make eviction coarser and mix hot and cold objects.
 const MAX_WASTE_DIVISOR: u64 = 16;

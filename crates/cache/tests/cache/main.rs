@@ -7,6 +7,7 @@ mod discard;
 mod dropped_pages;
 mod every_system;
 mod eviction;
+mod held;
 mod in_frames;
 mod later_damage;
 mod lost_journal;

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use rustix::fd::AsFd;
+use straightway_buffer::Reason;
 use straightway_cache::{CacheError, FileRange, RawDiskCache};
 
 use crate::support::{
@@ -91,7 +92,6 @@ async fn bytes_in_a_full_socket_queue_survive_the_rewriting_of_their_space() {
 }
 
 #[tokio::test]
-#[cfg_attr(windows, ignore = "a body in parts is copied, so it pins nothing")]
 async fn when_everything_is_pinned_a_store_fails_in_bounded_time_and_recovers() {
     let scratch = Scratch::new();
     let briefly = scratch.builder(16 * MIB).pin_wait(Duration::from_millis(200));
@@ -101,15 +101,16 @@ async fn when_everything_is_pinned_a_store_fails_in_bounded_time_and_recovers() 
         let key = format!("pinned-{}", held.len());
         match cache.store(&key, body(held.len() as u64, 700 * KIB)).await {
             Ok(()) => {
-                held.push(cache.lookup_zero_copy(&key).await.expect("looked up").expect("a hit"));
+                held.push(cache.open(&key).await.expect("opened").expect("a hit"));
             }
             Err(error) => break error,
         }
         assert!(held.len() < 100, "more is pinned than fits");
     };
     assert!(matches!(refused, CacheError::NoSpace { .. }), "{refused}");
-    for (seed, bytes) in held.iter().enumerate() {
-        assert!(*bytes == body(seed as u64, 700 * KIB));
+    for (seed, object) in held.iter().enumerate() {
+        let bytes = object.read(0..object.len(), Reason::SmallRead).await.expect("read");
+        assert!(bytes == body(seed as u64, 700 * KIB));
     }
     assert!(cache.stats().no_space > 0);
     drop(held);
