@@ -32,8 +32,8 @@ async fn answer(cache: RawDiskCache, socket: TcpStream) -> Result<()> {
             len = value.trim().parse()?;
         }
     }
-    let head = match (method.as_str(), cache.stat(&key).await?) {
-        ("PUT", _) => {
+    match method.as_str() {
+        "PUT" => {
             let mut writer = cache.writer(&key, Some(len), StoreOptions::default()).await?;
             let mut chunk = vec![0; 64 * 1024];
             while writer.written() < len {
@@ -44,21 +44,28 @@ async fn answer(cache: RawDiskCache, socket: TcpStream) -> Result<()> {
                 }
             }
             writer.finish(None).await?;
-            "201 Created\r\ncontent-length: 0".to_owned()
+            send_head(socket.get_mut(), "201 Created", 0).await
         }
-        ("GET", Some(artifact)) => format!("200 OK\r\ncontent-length: {}", artifact.len),
-        ("GET", None) => "404 Not Found\r\ncontent-length: 0".to_owned(),
-        _ => "405 Method Not Allowed\r\ncontent-length: 0".to_owned(),
-    };
-    socket.write_all(format!("HTTP/1.1 {head}\r\nconnection: close\r\n\r\n").as_bytes()).await?;
-    if head.starts_with("200") {
-        // The bytes never enter this program: the kernel sends them from the file.
-        cache.sendfile_to_socket(&key, socket.get_ref()).await?;
+        "GET" => {
+            // The length and the body come from one opened version, whatever is stored meanwhile.
+            let Some(artifact) = cache.open(&key).await? else {
+                return send_head(socket.get_mut(), "404 Not Found", 0).await;
+            };
+            send_head(socket.get_mut(), "200 OK", artifact.len()).await?;
+            // The bytes never enter this program: the kernel sends them from the file.
+            cache.send_object(&artifact, .., socket.get_ref()).await?;
+            Ok(())
+        }
+        _ => send_head(socket.get_mut(), "405 Method Not Allowed", 0).await,
     }
-    Ok(())
 }
 
-async fn serve(cache: RawDiskCache, listener: TcpListener) -> Result<()> {
+async fn send_head(socket: &mut TcpStream, status: &str, len: u64) -> Result<()> {
+    let head = format!("HTTP/1.1 {status}\r\ncontent-length: {len}\r\nconnection: close\r\n\r\n");
+    Ok(socket.write_all(head.as_bytes()).await?)
+}
+
+pub(crate) async fn serve(cache: RawDiskCache, listener: TcpListener) -> Result<()> {
     loop {
         let (socket, _) = listener.accept().await?;
         let cache = cache.clone();

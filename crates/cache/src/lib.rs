@@ -12,7 +12,7 @@
 //!
 //! An object is written once, with `O_DIRECT`, and never changes its place while it is read. [`RawDiskCache::open`]
 //! returns an [`Object`], which pins the object until its last clone is dropped. [`Object::slices`] borrows the bytes
-//! from a mapping of the file, and [`RawDiskCache::try_send`] sends them to a socket without bringing them into user
+//! from a mapping of the file, and [`RawDiskCache::send_object`] sends them to a socket without bringing them into user
 //! space.
 //!
 //! *Knows:* files, block devices, io_uring. *Does not know:* HTTP, sockets other than as file descriptors, clusters.

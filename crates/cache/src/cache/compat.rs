@@ -1,12 +1,13 @@
-//! Methods that map or send a whole object in one call.
-//!
-//! For ranges and metadata, [`RawDiskCache::open`] returns an [`Object`](crate::Object).
+//! Methods that map or send a body in one call.
+use std::ops::{Bound, RangeBounds};
+
 use bytes::Bytes;
 use rustix::fd::AsFd;
 
 use crate::cache::RawDiskCache;
 use crate::cache::transfer::SocketTransfer;
 use crate::error::CacheError;
+use crate::read::Object;
 use crate::stats::ZeroCopyStats;
 
 impl RawDiskCache {
@@ -33,6 +34,8 @@ impl RawDiskCache {
     }
 
     /// Sends the body stored under `key` to `socket`. Returns the number of bytes sent, or `None` if there is no such object.
+    ///
+    /// To send the length or other metadata first, use [`Self::open`] and [`Self::send_object`]. A separate lookup may find another version.
     ///
     /// Bodies of any size go by `sendfile` where it is allowed. With [`adaptive`](crate::ZeroCopyConfig::adaptive) and the default
     /// threshold, sizes below 256 KiB are written from the mapping instead where that is measured to be faster.
@@ -61,9 +64,41 @@ impl RawDiskCache {
         socket: impl AsFd,
     ) -> Result<Option<u64>, CacheError> {
         match self.open(key).await? {
-            Some(object) => SocketTransfer::new(self, object, socket.as_fd()).run().await.map(Some),
+            Some(object) => self.send_object(&object, .., socket).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// Sends `range` of an opened object's body to `socket`, and returns the number of bytes sent, which is the length of the range. `..`
+    /// sends the whole body.
+    ///
+    /// The bytes are those of the version that was opened, even if its key has been overwritten, removed or purged since. The transfer
+    /// works as that of [`Self::sendfile_to_socket`].
+    ///
+    /// # Errors
+    /// [`CacheError::Range`] if the range does not lie within the body, in which case nothing is sent. Otherwise as for
+    /// [`Self::sendfile_to_socket`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the transfer. The peer may have received a part of the range, and no byte is sent afterwards.
+    pub async fn send_object(
+        &self,
+        object: &Object,
+        range: impl RangeBounds<u64>,
+        socket: impl AsFd,
+    ) -> Result<u64, CacheError> {
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => object.len(),
+        };
+        object.check_range(&(start..end))?;
+        SocketTransfer::new(self, object, start..end, socket.as_fd()).run().await
     }
 
     /// Counters of the zero-copy paths.

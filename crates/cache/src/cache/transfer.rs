@@ -1,4 +1,4 @@
-//! Sends a whole object to a socket from the caller's task.
+//! Sends an object, or a range of it, to a socket from the caller's task.
 //!
 //! No thread belongs to a transfer. The task sends by [`RawDiskCache::try_send`], the pool for blocking I/O reads and verifies, and the
 //! [`Reactor`] reports room in the socket.
@@ -58,12 +58,14 @@ impl TransferState {
     }
 }
 
-/// The state of sending one object's body to a socket.
+/// The state of sending a range of one object's body to a socket.
 pub(super) struct SocketTransfer<'a> {
     cache: &'a RawDiskCache,
-    object: Object,
+    object: &'a Object,
     socket: BorrowedFd<'a>,
     way: ReadPath,
+    /// The part of the range that is not sent yet.
+    unsent: Range<u64>,
     sent: u64,
     /// A verified copy of the next bytes, or empty.
     copy: Bytes,
@@ -76,17 +78,24 @@ pub(super) struct SocketTransfer<'a> {
 }
 
 impl<'a> SocketTransfer<'a> {
-    pub(super) fn new(cache: &'a RawDiskCache, object: Object, socket: BorrowedFd<'a>) -> Self {
+    /// Prepares a transfer of `range`, which must lie within the body.
+    pub(super) fn new(
+        cache: &'a RawDiskCache,
+        object: &'a Object,
+        range: Range<u64>,
+        socket: BorrowedFd<'a>,
+    ) -> Self {
         let config = object.zero_copy_config();
         let adaptive = config.adapts_whole_objects();
         // No body is too short, because copying it would only add a read to the write from the mapping.
         let config = ZeroCopyConfig { mmap_threshold: 0, adaptive, ..config };
-        let way = cache.zero_copy().choose_with_config(config, object.len());
+        let way = cache.zero_copy().choose_with_config(config, range.end - range.start);
         Self {
             cache,
             object,
             socket,
             way,
+            unsent: range,
             sent: 0,
             copy: Bytes::new(),
             sendfile_bytes: 0,
@@ -95,15 +104,16 @@ impl<'a> SocketTransfer<'a> {
         }
     }
 
-    /// Sends the body, and returns its length.
+    /// Sends the range, and returns its length.
     pub(super) async fn run(mut self) -> Result<u64, CacheError> {
         let cache = self.cache;
         let send_error = |source| cache.io_error(SEND_OPERATION, source);
-        while self.sent < self.object.len() {
+        while !self.unsent.is_empty() {
             match self.send_next().await? {
                 Ok(bytes) => {
                     self.sent += bytes as u64;
-                    if self.sent < self.object.len() {
+                    self.unsent.start += bytes as u64;
+                    if !self.unsent.is_empty() {
                         // Yield to other tasks. If the peer reads fast enough, no send blocks, and this loop would monopolize the thread.
                         tokio::task::yield_now().await;
                     }
@@ -152,7 +162,8 @@ impl<'a> SocketTransfer<'a> {
 
     /// Returns the next body range to send. It has at most `max_bytes`, and stays within the current read window ([`Object::window_at`]).
     fn next_range(&self, max_bytes: u64) -> Range<u64> {
-        self.sent..self.object.window_at(self.sent).end.min(self.sent + max_bytes)
+        let Range { start, end } = self.unsent;
+        start..self.object.window_at(start).end.min(start + max_bytes).min(end)
     }
 
     fn send_mapped(&mut self, mapped: &[u8]) -> io::Result<usize> {
@@ -188,9 +199,9 @@ impl<'a> SocketTransfer<'a> {
     }
 
     /// Adds the bytes sent by `sendfile` and from the memory mapping to the statistics. Copied bytes were already counted when they were
-    /// read. If one path sent the whole body, also reports its cost to the adaptive mode.
+    /// read. If one path sent the whole range, also reports its cost to the adaptive mode.
     fn record_stats(&self) {
-        let is_empty = self.object.is_empty();
+        let is_empty = self.sent == 0;
         for (read_path, bytes) in
             [(ReadPath::Sendfile, self.sendfile_bytes), (ReadPath::Mapped, self.mapped_bytes)]
         {

@@ -1,5 +1,8 @@
 //! The crate through its public API. Tests that count for the whole process are programs of their own.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test that cannot go on says so")]
+#[allow(dead_code, reason = "the example's own entry point is not used here")]
+#[path = "../../examples/artifact_server.rs"]
+mod artifact_server;
 mod compat;
 mod copies;
 mod damage;
@@ -17,6 +20,7 @@ mod parts;
 mod pins;
 mod places;
 mod purge;
+mod send_object;
 mod sending;
 mod sorted_keys;
 #[path = "../support/mod.rs"]
