@@ -1,6 +1,7 @@
 //! Everything that can go wrong in the cache, one variant per cause.
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use thiserror::Error;
 
@@ -66,6 +67,16 @@ pub enum CacheError {
         /// The error returned by the body stream.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// The fetch of [`get_or_fetch`](crate::RawDiskCache::get_or_fetch) failed. Nothing was stored.
+    #[error("fetching {key:?} failed; nothing was stored")]
+    #[non_exhaustive]
+    Fetch {
+        /// The object's key.
+        key: String,
+        /// The error that the fetch returned. Several callers may share it.
+        #[source]
+        source: Arc<dyn std::error::Error + Send + Sync>,
     },
     /// The caller's precondition failed: the object has changed, or exists although it was expected to be absent.
     #[error("{key:?} does not meet the precondition of the change; look it up again")]

@@ -2,9 +2,32 @@
 use std::time::Duration;
 
 use crate::cache::RawDiskCache;
+use crate::info::{SegmentInfo, SegmentKind};
 use crate::list::measure::measure;
+use crate::segment::space::SegmentClass;
 
 impl RawDiskCache {
+    /// Lists the allocated segments. A segment is a run of consecutive regions (fixed-size units of the cache file) that is evicted as a
+    /// whole. Regions outside any segment are free.
+    pub fn segments(&self) -> Vec<SegmentInfo> {
+        let space = self.0.engine.segments.space.lock();
+        let info = |segment: &crate::segment::space::Segment| SegmentInfo {
+            first_region: segment.first_region,
+            regions: segment.region_count,
+            kind: match segment.kind {
+                SegmentClass::SmallProbation => SegmentKind::SmallNew,
+                SegmentClass::LargeProbation => SegmentKind::LargeNew,
+                SegmentClass::SmallMain | SegmentClass::SmallKept => SegmentKind::SmallKept,
+                SegmentClass::LargeMain | SegmentClass::LargeKept | SegmentClass::LargeApart => {
+                    SegmentKind::LargeKept
+                }
+            },
+            live_bytes: segment.live_bytes,
+            open: segment.is_open,
+        };
+        space.map.segments().map(info).collect()
+    }
+
     /// Estimates the working set in bytes, by scanning all segments (the units of eviction). If a segment had a hit within the last
     /// `period`, all its live bytes count. Segments that hold eviction-protected objects are skipped, because [`Self::kept_bytes`] counts
     /// them.

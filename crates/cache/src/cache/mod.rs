@@ -1,5 +1,6 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
+mod fetch;
 mod hand_out;
 mod held;
 mod inspect;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use straightway_buffer::{LargeBufferPool, Reason};
 
+use crate::cache::fetch::Flights;
 use crate::cache::hand_out::ZeroCopyLookups;
 use crate::cache::transfer::TransferState;
 use crate::check::presence::{FileAtPath, Presence};
@@ -34,7 +36,7 @@ use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
-use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
+use crate::info::CacheInfo;
 use crate::list::iter::ObjectIter;
 use crate::list::names;
 use crate::meta::{ObjectMeta, check_key};
@@ -42,7 +44,6 @@ use crate::open::{UnstartedCache, open, plan_layout};
 use crate::purge::{Purged, overdue};
 use crate::read::{Known, Object};
 use crate::scope::Purge;
-use crate::segment::space::SegmentClass;
 use crate::stats::{CacheStats, ZeroCopyStats};
 use crate::threads::CacheThreads;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions, Stored};
@@ -64,6 +65,7 @@ struct OpenCache {
     file_at_path: Arc<FileAtPath>,
     lookups: ZeroCopyLookups,
     transfers: TransferState,
+    flights: Arc<Flights>,
 }
 
 impl CacheBuilder {
@@ -140,6 +142,7 @@ impl RawDiskCache {
             info,
             file_at_path,
             transfers: TransferState::default(),
+            flights: Arc::default(),
         })))
     }
 
@@ -525,27 +528,6 @@ impl RawDiskCache {
             disk.blocking_pool
                 .try_run(move || device.file().into_iter().for_each(CacheFile::probe_frozen_fs));
         }
-    }
-
-    /// Lists the allocated segments. A segment is a run of consecutive regions (fixed-size units of the cache file) that is evicted as a
-    /// whole. Regions outside any segment are free.
-    pub fn segments(&self) -> Vec<SegmentInfo> {
-        let space = self.0.engine.segments.space.lock();
-        let info = |segment: &crate::segment::space::Segment| SegmentInfo {
-            first_region: segment.first_region,
-            regions: segment.region_count,
-            kind: match segment.kind {
-                SegmentClass::SmallProbation => SegmentKind::SmallNew,
-                SegmentClass::LargeProbation => SegmentKind::LargeNew,
-                SegmentClass::SmallMain | SegmentClass::SmallKept => SegmentKind::SmallKept,
-                SegmentClass::LargeMain | SegmentClass::LargeKept | SegmentClass::LargeApart => {
-                    SegmentKind::LargeKept
-                }
-            },
-            live_bytes: segment.live_bytes,
-            open: segment.is_open,
-        };
-        space.map.segments().map(info).collect()
     }
 
     /// The memory currently used for cached object metadata, in bytes.

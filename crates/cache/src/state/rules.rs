@@ -47,13 +47,15 @@ struct RunningUploads {
     by_key: HashMap<u64, KeyUploads>,
 }
 
-/// Counts one key's uploads in progress, and the purges of that key while they run.
+/// Counts one key's uploads in progress, and the purges and other changes of that key while they run.
 #[derive(Debug, Default)]
 struct KeyUploads {
     running_count: usize,
     /// How many times the key has been purged while it had running uploads. An upload fails to commit if this count has changed since it
     /// began.
     purge_count: u64,
+    /// How many times a caller has stored or removed the key while it had running uploads.
+    changes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -97,9 +99,13 @@ pub(crate) struct UploadPurgeGuard {
     /// Whether the upload changes a stored object's tags. Such an upload fails if any purge rule is added while it runs. Otherwise the
     /// object could escape a purge that matches only its old tags.
     pub(crate) changes_tags: bool,
+    /// Whether a store or removal of the key cancels the upload, as a purge does.
+    pub(crate) yields_to_changes: bool,
     hash: u64,
     /// The value of the key's purge counter when the upload began. A different value later means that the key was purged during the upload.
     purges_at_start: u64,
+    /// The value of the key's change counter when the upload began.
+    changes_at_start: u64,
 }
 
 impl UploadPurgeGuard {
@@ -108,13 +114,24 @@ impl UploadPurgeGuard {
         self.rules.generation() != self.generation || self.rules.has_overdue()
     }
 
-    /// Whether the key was purged since the upload began.
-    pub(crate) fn is_purged(&self) -> bool {
+    /// Whether the key was purged since the upload began, or changed in another way if the upload yields to that.
+    pub(crate) fn is_cancelled(&self) -> bool {
         let uploads = self.rules.uploads.lock();
-        uploads
-            .by_key
-            .get(&self.hash)
-            .is_some_and(|key_uploads| key_uploads.purge_count != self.purges_at_start)
+        uploads.by_key.get(&self.hash).is_some_and(|key_uploads| {
+            key_uploads.purge_count != self.purges_at_start
+                || self.yields_to_changes && key_uploads.changes != self.changes_at_start
+        })
+    }
+
+    /// Whether the upload is cancelled, or a later or pending purge covers it. `key` is the key of the upload, which has no tags.
+    pub(crate) fn is_outdated(&self, key: &str) -> bool {
+        let tags: &[String] = &[];
+        let covers =
+            |active: &Arc<ActivePurgeRule>| active.rule.covers(self.generation, key, tags.iter());
+        // Pending purges come first, because they leave their list only after they have taken effect.
+        self.rules.is_overdue_for(self.hash, key, tags)
+            || self.is_cancelled()
+            || self.rules.active.read().iter().any(covers)
     }
 }
 
@@ -178,8 +195,10 @@ impl PurgeRules {
             rules: self.clone(),
             generation,
             changes_tags: false,
+            yields_to_changes: false,
             hash,
             purges_at_start: key_uploads.purge_count,
+            changes_at_start: key_uploads.changes,
         }
     }
 
@@ -187,6 +206,13 @@ impl PurgeRules {
     pub(crate) fn purge_uploads(&self, hash: u64) {
         if let Some(key_uploads) = self.uploads.lock().by_key.get_mut(&hash) {
             key_uploads.purge_count += 1;
+        }
+    }
+
+    /// Records that a caller has stored or removed a key, which cancels the uploads that yield to changes.
+    pub(crate) fn record_change(&self, hash: u64) {
+        if let Some(key_uploads) = self.uploads.lock().by_key.get_mut(&hash) {
+            key_uploads.changes += 1;
         }
     }
 

@@ -54,7 +54,7 @@ pub(super) fn check(
                 && !header.extras().outlives_expiry
             || rules.any(|rule| rule.covers(header.generation(), key, header.tags()));
         if !is_hidden {
-            model.judge(key, &header.extras().attributes);
+            model.judge(key, &header.extras().attributes, header.body_len());
         }
     }
 }

@@ -14,6 +14,7 @@ mod disk;
 mod eviction;
 mod failed_reads;
 mod faults;
+mod fetches;
 mod found;
 mod idle;
 mod keeps;

@@ -11,10 +11,14 @@ use crate::Purge;
 /// The longest body.
 pub(super) const MAX_BODY_BYTES: usize = 2 << 20;
 
+/// The length of a fetched body is its `id` plus a multiple of this.
+pub(super) const FETCHED_LEN_STEP: usize = 4096;
+
 /// Every body is a slice of these bytes, from an offset of its own.
 static BYTES: LazyLock<Bytes> = LazyLock::new(|| random_bytes(1, MAX_BODY_BYTES + 65_536).into());
 
-/// An object that the driver has begun to store. Its attributes begin with its `id`.
+/// An object that the driver has begun to store. Its attributes begin with its `id`. A fetched object has none, and its
+/// length tells the `id`.
 #[derive(Debug, Clone)]
 pub(super) struct ModelVersion {
     pub(super) id: usize,
@@ -25,6 +29,8 @@ pub(super) struct ModelVersion {
     is_purged: bool,
     /// Whether a purge that covers the object was requested after its upload began.
     may_be_purged: bool,
+    /// Whether `get_or_fetch` stores the object, so that stores and removals of its key count as purges.
+    is_fetched: bool,
 }
 
 impl ModelVersion {
@@ -66,8 +72,34 @@ impl CacheModel {
             tags,
             is_purged: false,
             may_be_purged: false,
+            is_fetched: false,
         });
         self.versions[id].clone()
+    }
+
+    /// Notes that a fetch begins, whose body has about `steps` times [`FETCHED_LEN_STEP`] bytes.
+    pub(super) fn begin_fetch(&mut self, key: &str, steps: usize) -> ModelVersion {
+        let id = self.versions.len();
+        assert!(id < FETCHED_LEN_STEP);
+        self.begin(key, steps * FETCHED_LEN_STEP + id, Vec::new());
+        self.versions[id].is_fetched = true;
+        self.versions[id].clone()
+    }
+
+    /// Whether a change of its key was answered after the fetch of `version` began.
+    pub(super) fn is_outdated(&self, version: &ModelVersion) -> bool {
+        self.versions[version.id].is_purged
+    }
+
+    /// Whether `key` may have an object with this body.
+    pub(super) fn allows(&self, key: &str, body: &[u8]) -> bool {
+        self.allowed.get(key).into_iter().flatten().any(|id| self.versions[*id].body() == body)
+    }
+
+    fn outdate_fetches(&mut self, key: &str) {
+        for version in &mut self.versions {
+            version.is_purged |= version.is_fetched && version.key == key;
+        }
     }
 
     /// Notes that an upload is about to be finished.
@@ -82,12 +114,14 @@ impl CacheModel {
     pub(super) fn stored(&mut self, version: &ModelVersion) {
         if !self.versions[version.id].may_be_purged {
             self.allowed.insert(version.key.clone(), [version.id].into());
+            self.outdate_fetches(&version.key);
         }
     }
 
     /// Notes that a removal was answered.
     pub(super) fn removed(&mut self, key: &str) {
         self.allowed.remove(key);
+        self.outdate_fetches(key);
     }
 
     /// Notes that a purge is about to be requested.
@@ -108,9 +142,12 @@ impl CacheModel {
         }
     }
 
-    /// The version that an object with these attributes is. Panics if the key must not have it.
-    pub(super) fn judge(&self, key: &str, attributes: &[u8]) -> ModelVersion {
-        let id = usize::from_le_bytes(*attributes.first_chunk().expect("attributes with an id"));
+    /// The version that an object with these attributes and this length is. Panics if the key must not have it.
+    pub(super) fn judge(&self, key: &str, attributes: &[u8], len: u64) -> ModelVersion {
+        let id = match attributes.first_chunk() {
+            Some(id) => usize::from_le_bytes(*id),
+            None => usize::try_from(len).expect("small") % FETCHED_LEN_STEP,
+        };
         let allowed = self.allowed.get(key);
         assert!(
             allowed.is_some_and(|allowed| allowed.contains(&id)),

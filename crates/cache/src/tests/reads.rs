@@ -19,7 +19,7 @@ impl World {
         self.note(format!("look up {key}"));
         let found = self.drive(self.cache().open_expired(key));
         let object = found.inspect_err(|error| self.refused(error)).ok()??;
-        let version = self.model.judge(key, object.attributes());
+        let version = self.model.judge(key, object.attributes(), object.len());
         assert_eq!((object.len(), &object.meta().tags), (version.len as u64, &version.tags));
         self.hits += 1;
         Some((version, object))

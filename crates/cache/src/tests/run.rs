@@ -99,9 +99,14 @@ fn step(world: &mut World, trouble: &Trouble, random: &mut Random) {
     let crash = random.one_in(trouble.crash_every).then(|| random.one_of(trouble.crashes));
     let cut = crash.filter(|_| random.one_in(2)).map(|crash| (crash, below(random, 9)));
     let after = &mut Random::new(random.next_u64());
-    let key = &world.any_key(random);
+    let any_key = world.any_key(random);
+    // Other steps often meet the key of a running fetch.
+    let key = &match &world.fetching {
+        Some(call) if random.one_in(3) => call.version.key.clone(),
+        _ => any_key,
+    };
     world.clock.advance(1);
-    match random.below(100) {
+    match random.below(110) {
         0..25 => world.store(key, random, cut),
         25..29 => world.store_together(random, cut),
         29..39 => world.upload_slowly(key, random, cut),
@@ -126,6 +131,7 @@ fn step(world: &mut World, trouble: &Trouble, random: &mut Random) {
         }
         84..92 => world.read(key, random),
         92..96 if trouble.keeps => world.change_keep(random, cut),
+        100..110 => world.fetch(key, random),
         _ => drop(world.read_whole(key)),
     }
     if let Some(crash) = crash {
@@ -187,6 +193,7 @@ fn recovers(world: &mut World, random: &mut Random) {
     world.note("the faults end".to_owned());
     world.disk.heal();
     world.uploads.clear();
+    world.fetching = None;
     world.followers.clear();
     world.readers.clear();
     world.list(random);

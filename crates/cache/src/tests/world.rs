@@ -1,12 +1,16 @@
 //! [`World`], a cache on a simulated disk with its model, and the way from one start of the cache to the next.
-use std::pin::pin;
+use std::cell::Cell;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
+use bytes::Bytes;
 use straightway_testing::{PATIENCE, Random, wait_until};
 use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
 
 use super::crash;
 use super::disk::{Fault, SimulatedDisk};
@@ -17,12 +21,24 @@ use crate::format::layout::FileLayout;
 use crate::format::superblock::{Superblock, VERSION};
 use crate::format::units::BLOCK_BYTES;
 use crate::open::{open_on, plan_layout};
-use crate::{CacheBuilder, Clock, Following, ManualClock, Object, ObjectWriter, RawDiskCache};
+use crate::{
+    CacheBuilder, CacheError, Clock, Following, ManualClock, Object, ObjectWriter, RawDiskCache,
+};
 
 /// An upload that goes on over several steps.
 pub(super) struct SlowUpload {
     pub(super) version: ModelVersion,
     pub(super) writer: ObjectWriter,
+}
+
+/// A call of `get_or_fetch` whose fetch waits for the driver.
+pub(super) struct FetchCall {
+    /// The version that its fetch gives.
+    pub(super) version: ModelVersion,
+    pub(super) future: Pin<Box<dyn Future<Output = Result<Bytes, CacheError>>>>,
+    /// Ends the fetch, with success or without.
+    pub(super) gate: oneshot::Sender<bool>,
+    pub(super) has_fetched: Rc<Cell<bool>>,
 }
 
 /// Everything that a run works on.
@@ -36,6 +52,8 @@ pub(super) struct World {
     pub(super) clock: Arc<ManualClock>,
     pub(super) disk: Arc<SimulatedDisk>,
     pub(super) uploads: Vec<SlowUpload>,
+    /// The call of `get_or_fetch` that is fetching.
+    pub(super) fetching: Option<FetchCall>,
     pub(super) followers: Vec<(ModelVersion, Following)>,
     pub(super) readers: Vec<(ModelVersion, Object)>,
     /// The steps so far, for the report of a failure.
@@ -87,6 +105,7 @@ impl World {
             clock,
             disk: SimulatedDisk::new(medium.clone(), seed),
             uploads: Vec::new(),
+            fetching: None,
             followers: Vec::new(),
             readers: Vec::new(),
             history: Vec::new(),
@@ -225,6 +244,7 @@ impl World {
 
     fn drop_cache(&mut self) {
         self.uploads.clear();
+        self.fetching = None;
         self.followers.clear();
         self.readers.clear();
         self.cache = None;

@@ -170,6 +170,11 @@ impl ObjectWriter {
         self.shares_writes = true;
     }
 
+    /// Makes a store or removal of the key cancel this upload, if it has happened since the writer was created.
+    pub(crate) fn yield_to_changes(&mut self) {
+        self.upload.yields_to_changes = true;
+    }
+
     /// Returns a [`Following`] handle for reading the body while it is being written. Must be called before the first [`Self::write`].
     pub fn follow(&mut self) -> Following {
         let reporter = self.reporter.get_or_insert_with(ProgressReporter::default);

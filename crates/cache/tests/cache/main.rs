@@ -10,6 +10,7 @@ mod discard;
 mod dropped_pages;
 mod every_system;
 mod eviction;
+mod get_or_fetch;
 mod held;
 mod in_frames;
 mod later_damage;

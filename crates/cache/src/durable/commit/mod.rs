@@ -180,9 +180,8 @@ impl BatchPlan {
                 let may_escape_purge = upload.changes_tags
                     && (upload.overlaps_purge_rule() || !self.purge_rule_lens.is_empty());
                 let is_accepted = matches_expected(*expected, previous) && !may_escape_purge;
-                if is_accepted && upload.is_purged() {
-                    // The key was purged during the upload. Report success without inserting, as if the object had been stored and then
-                    // purged.
+                if is_accepted && upload.is_cancelled() {
+                    // Report success without inserting, as if the object had been stored just before the purge or other change.
                     return self.rejected.push((queued.reply, queued.change.outcome(true, None)));
                 }
                 if is_accepted {
@@ -193,6 +192,10 @@ impl BatchPlan {
                     if *renews {
                         unflushed.insert(hash);
                     } else {
+                        // A fetch must not outdate itself, or a caller that comes before its object is visible would fetch again.
+                        if !upload.yields_to_changes {
+                            durable.catalog.rules.record_change(hash);
+                        }
                         self.needs_flush |= previous.is_some()
                             || unflushed.contains(&hash)
                             || durable.catalog.dropped_entries.may_contain(hash);
@@ -231,10 +234,7 @@ impl BatchPlan {
                             | RemovalCause::Evicted { .. }
                     );
                     unflushed.extend(previous.map(|_| *hash));
-                    if matches!(cause, RemovalCause::Purged { .. }) {
-                        // A purge also applies to uploads of this key that are in progress, so keep them out of the index.
-                        durable.catalog.rules.purge_uploads(*hash);
-                    }
+                    cancel_uploads(durable, *hash, cause);
                 }
                 // Journal the removal even if the key is not in the index, because a crash could otherwise bring back an evicted object.
                 (JournalRecord::Remove { hash: *hash }, previous, is_accepted)
@@ -296,6 +296,17 @@ impl BatchPlan {
             self.overlay.insert(hash, Some(location));
             self.records.push(JournalRecord::Insert { hash, location, extent_units: units });
         }
+    }
+}
+
+/// Keeps the running uploads that a removal applies to out of the index. A purge applies to all uploads of its key.
+fn cancel_uploads(durable: &DurableState, hash: u64, cause: &RemovalCause) {
+    match cause {
+        RemovalCause::Purged { .. } => durable.catalog.rules.purge_uploads(hash),
+        RemovalCause::Removed { .. } | RemovalCause::Discarded | RemovalCause::SilentFlushed => {
+            durable.catalog.rules.record_change(hash);
+        }
+        RemovalCause::Swept | RemovalCause::Evicted { .. } => {}
     }
 }
 
