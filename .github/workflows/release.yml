@@ -1,4 +1,4 @@
-# A tag such as v1.2.3 makes a draft of a release, with the packages of both architectures.
+# A tag such as v1.2.3 makes a draft of a release, with the packages of both architectures, and publishes the five libraries.
 name: release
 
 on:
@@ -7,6 +7,10 @@ on:
 
 permissions:
   contents: read
+
+env:
+  # The others depend on the first one.
+  LIBRARIES: straightway-buffer straightway-cache straightway-codec straightway-packet straightway-wire
 
 jobs:
   test:
@@ -36,8 +40,21 @@ jobs:
           path: target/distrib/*/*
           if-no-files-found: error
 
+  verify-libraries:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Pack each library, and build it from its package
+        run: |
+          for library in $LIBRARIES; do set -- "$@" --package "$library"; done
+          cargo package --locked "$@"
+
   draft:
-    needs: [test, dist]
+    needs: [test, dist, verify-libraries]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -53,3 +70,25 @@ jobs:
         run: |
           cat ./*/*/SHA256SUMS > SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag SHA256SUMS ./*/*/straightway*
+
+  # A published version cannot be taken back, so this comes last. The environment holds the token, and can ask for an approval.
+  publish-libraries:
+    needs: draft
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container: rust:1.95-bookworm
+    environment: libraries
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      # Nothing is built here, so no build script sees the token. A repeated run skips the libraries that are published already.
+      - name: Publish the libraries
+        env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+        run: |
+          for library in $LIBRARIES; do
+            # In the workspace, `cargo info` would describe the local crate.
+            if (cd / && cargo info "$library@${GITHUB_REF_NAME#v}"); then continue; fi
+            cargo publish --locked --no-verify --package "$library"
+          done
