@@ -160,7 +160,7 @@ fuzz_target!(|data: &[u8]| {
         path,
         target: &target,
         authorization: value.as_ref(),
-        has_node_token: false,
+        node_login: None,
         node: "http://node",
     };
     read_xet(&client, query, &headers, document);

@@ -124,8 +124,8 @@ pub struct Client<'a> {
     pub target: &'a str,
     /// The request's `Authorization`, unless that is the node's own token.
     pub authorization: Option<&'a HeaderValue>,
-    /// Whether the client authenticated with one of the node's access tokens.
-    pub has_node_token: bool,
+    /// The request's `Authorization`, if that has one of the node's access tokens.
+    pub node_login: Option<&'a HeaderValue>,
     /// The scheme and host by which the client reaches the node, such as `http://cache:8080`.
     pub node: &'a str,
 }

@@ -95,7 +95,7 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
     let problem = match authorize_if_private(node, parts) {
         Ok(has_token) if has_token || is_listed.is_none() => return None,
         Ok(_) => client_not_allowed_error(exchange),
-        Err(_) if is_node_token_whoami(node, parts) || is_relayed_hub_read(node, parts) => {
+        Err(_) if is_login(node, parts) || is_relayed_hub_read(node, parts) => {
             return None;
         }
         Err(problem) => problem,
@@ -108,12 +108,18 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
     (!is_health).then_some(problem)
 }
 
-/// Whether this is a request to a mirror's `whoami` endpoint with one of this node's tokens. Such a request is allowed even if the token is
-/// restricted to other paths.
-fn is_node_token_whoami(node: &NodeState, parts: &Parts) -> bool {
+/// Whether a client only tries one of this node's tokens, by a mirror's `whoami` or a registry's login. Such a request is allowed even if
+/// the token is restricted to other paths.
+fn is_login(node: &NodeState, parts: &Parts) -> bool {
+    let path = parts.uri.path();
+    let is_at_registry = |route: &Route| {
+        route.family() == Some(Family::Image)
+            && matches!(parts.method, Method::GET | Method::HEAD)
+            && matches!(path.strip_prefix(&route.settings.path), Some("" | "token"))
+    };
     node.tokens.presented_name(&parts.headers).is_some()
         && route_of(node, parts)
-            .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
+            .is_some_and(|route| route.is_whoami(&parts.method, path) || is_at_registry(&route))
 }
 
 /// Whether another cluster member sent this `GET` or `HEAD` to a model hub mirror.

@@ -2,7 +2,8 @@
 //!
 //! Clients send credentials only after a 401 challenge, so the node sends a challenge that points to its own token endpoint. The bearer
 //! token from that endpoint is the client's `Basic` header in base64url, so the node needs neither state nor an origin request to issue it.
-use data_encoding::BASE64URL_NOPAD;
+//! A client that logs in with one of the node's own tokens gets that token back.
+use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD};
 use http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
@@ -263,13 +264,14 @@ impl Preset for Docker {
 
     fn answer(&self, client: &Client<'_>) -> Option<Response<String>> {
         let is_read = matches!(*client.method, Method::GET | Method::HEAD);
-        let has_credentials = client.authorization.is_some() || client.has_node_token;
+        let has_credentials = client.authorization.is_some() || client.node_login.is_some();
         Some(match client.path {
             // Issue tokens only for `GET` and `HEAD`. containerd tries `POST` first, and falls back to `GET` after a 404.
             "token" if is_read => token_response(client),
             "token" => error_response(StatusCode::NOT_FOUND, "", "ask for a token with GET"),
             _ if !is_read => {
-                error_response(StatusCode::METHOD_NOT_ALLOWED, "", "a mirror takes no pushes")
+                let message = "a mirror takes no pushes of names outside its own_names, and deletes no single blob";
+                error_response(StatusCode::METHOD_NOT_ALLOWED, "", message)
             }
             "" if has_credentials => json_response(StatusCode::OK, "{}".to_owned()),
             "" => error_response(StatusCode::UNAUTHORIZED, "", "ask for a token"),
@@ -411,10 +413,21 @@ fn is_basic(value: &HeaderValue) -> bool {
     value.as_bytes().get(..6).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"basic "))
 }
 
+/// The password or the bearer token in an `Authorization`.
+fn secret_in(login: &HeaderValue) -> Option<String> {
+    let secret = login.to_str().ok()?.split_once(' ')?.1.trim();
+    if !is_basic(login) {
+        return Some(secret.to_owned());
+    }
+    let pair = BASE64_NOPAD.decode(secret.trim_end_matches('=').as_bytes()).ok()?;
+    Some(str::from_utf8(&pair).ok()?.split_once(':')?.1.to_owned())
+}
+
 fn token_response(client: &Client<'_>) -> Response<String> {
     let basic_auth = client.authorization.filter(|value| is_basic(value));
-    let token = basic_auth
-        .map_or(ANONYMOUS.to_owned(), |basic_auth| BASE64URL_NOPAD.encode(basic_auth.as_bytes()));
+    let for_service = basic_auth.map(|basic_auth| BASE64URL_NOPAD.encode(basic_auth.as_bytes()));
+    let token = client.node_login.and_then(secret_in).or(for_service);
+    let token = token.as_deref().unwrap_or(ANONYMOUS);
     let document = json!({ "token": token, "access_token": token, "expires_in": 86400 });
     json_response(StatusCode::OK, document.to_string())
 }

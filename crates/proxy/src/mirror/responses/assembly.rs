@@ -90,7 +90,7 @@ pub(crate) fn as_client<'a>(request: &'a ProxyRequest, node_url: &'a str) -> Cli
         path: target.path().strip_prefix(&request.route.settings.path).unwrap_or_default(),
         target: target.as_str(),
         authorization: request.headers.get(AUTHORIZATION),
-        has_node_token: request.client.token.is_some(),
+        node_login: request.client.shown_token.as_ref(),
         node: node_url,
     }
 }

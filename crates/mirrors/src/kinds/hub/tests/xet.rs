@@ -25,7 +25,7 @@ fn only_a_file_that_needs_it_is_offered_by_xet_and_only_at_the_node() {
             path: "acme/m/resolve/main/a",
             target: "/hub/acme/m/resolve/main/a?download=true",
             authorization: None,
-            has_node_token: false,
+            node_login: None,
             node: "http://node",
         };
         let mut head = Response::builder().status(status).body(()).unwrap();

@@ -15,7 +15,7 @@ fn client(path: &str) -> Client<'_> {
         path,
         target: "/target",
         authorization: None,
-        has_node_token: false,
+        node_login: None,
         node: "http://node:8080",
     }
 }
@@ -113,8 +113,10 @@ fn docker_answers_all_but_pulls_itself() {
         (Method::HEAD, "a/manifests/1", false, None),
         (Method::GET, "other.example:5000/a/manifests/1", false, None),
     ] {
+        let login = http::HeaderValue::from_static("Bearer token");
+        let node_login = has_node_token.then_some(&login);
         let answer =
-            preset("docker").answer(&Client { method: &method, has_node_token, ..client(path) });
+            preset("docker").answer(&Client { method: &method, node_login, ..client(path) });
         assert_eq!(answer.map(|answer| answer.status().as_u16()), status, "{method} {path}");
     }
 }
