@@ -11,7 +11,7 @@ use super::authorize::{authorize, authorize_aliases, is_in_allow_clients};
 use super::client::ForwardedClient;
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{forwarded, health, proxied};
+use super::{forwarded, health, route_choice};
 use crate::auth::GuardedAction;
 use crate::state::NodeState;
 use straightway_proxy::{MEMBER_AUTH_HEADER, Route};
@@ -103,7 +103,7 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
     let is_health = parts.uri.path() == health::PATH
         && matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
         && node.proxy().is_none_or(|proxy| {
-            proxied::find_route(node, proxy, parts).is_ok_and(|route| route.is_none())
+            route_choice::find_route(node, proxy, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
 }
@@ -134,7 +134,7 @@ fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
 
 /// Returns the route that matches the request, or `None` if no route matches or the request is invalid.
 pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
-    proxied::find_route(node, node.proxy()?, parts).ok()?
+    route_choice::find_route(node, node.proxy()?, parts).ok()?
 }
 
 /// Checks the client's address against the `allow_clients` list of the matching route, or against the node-wide list if the request is for
@@ -144,7 +144,7 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
 /// Returns `None` if there is no list, or if a listed client requests an uploaded object. With `None`, the normal token check decides.
 fn check_allow_clients(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
-    let host = proxied::host_of(&parts.uri, &parts.headers);
+    let host = route_choice::host_of(&parts.uri, &parts.headers);
     let routes = node.proxy().map(|proxy| proxy.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, parts.uri.path()).ok()?);
     match route.filter(|route| !route.settings.origins.is_empty()) {
@@ -170,7 +170,7 @@ fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem
     }
     let plain_request = resolve_xet_request(node, parts);
     let parts = plain_request.as_deref().unwrap_or(parts);
-    let host = proxied::host_of(&parts.uri, &parts.headers);
+    let host = route_choice::host_of(&parts.uri, &parts.headers);
     let path = parts.uri.path();
     authorize(node, &parts.headers, GuardedAction::Read(path))?;
     let routes = node.proxy().map(|proxy| proxy.routes.load());
@@ -188,12 +188,12 @@ fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem
 /// requests.
 fn resolve_xet_request(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     let proxy = node.proxy().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
-    let route = proxied::find_route(node, proxy, parts).ok()??;
+    let route = route_choice::find_route(node, proxy, parts).ok()??;
     let mut plain_request = Request::new(()).into_parts().0;
     (plain_request.uri, plain_request.headers) = proxy.decrypt_xet_ticket(&route, parts)?;
     plain_request
         .headers
-        .insert(HOST, proxied::host_of(&parts.uri, &parts.headers).try_into().ok()?);
+        .insert(HOST, route_choice::host_of(&parts.uri, &parts.headers).try_into().ok()?);
     Some(Box::new(plain_request))
 }
 

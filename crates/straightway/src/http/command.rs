@@ -16,7 +16,7 @@ use super::authorize::{authorize, authorize_purge, requester};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{admission, delete, proxied, purge, warming};
+use super::{admission, delete, proxied, purge, route_choice, warming};
 use crate::auth::GuardedAction;
 use crate::objects::names::is_url;
 
@@ -82,13 +82,13 @@ pub(super) async fn handle(
                 return Ok(Some(response));
             }
             let is_routed =
-                matches!(proxied::find_route(exchange.node(), proxy, parts), Ok(Some(_)));
+                matches!(route_choice::find_route(exchange.node(), proxy, parts), Ok(Some(_)));
             return Ok(Some(options_response(if is_routed { TO_ORIGIN } else { TO_CACHE })));
         }
         // This `PUT` is part of another cluster member's bundle import or export. Let it through to the proxy, which handles it and never
         // forwards it to the origin.
         Method::PUT if parts.headers.contains_key(BUNDLE_CALL_HEADER) => {
-            let route = proxied::find_route(exchange.node(), proxy, parts)?;
+            let route = route_choice::find_route(exchange.node(), proxy, parts)?;
             return route.map(|_| None).ok_or_else(Problem::not_found);
         }
         Method::PUT | Method::HEAD
@@ -97,7 +97,7 @@ pub(super) async fn handle(
                 .get(COMMAND_HEADER)
                 .is_some_and(|command| command == COMMAND_UPLOADED) =>
         {
-            return match proxied::find_route(exchange.node(), proxy, parts)? {
+            return match route_choice::find_route(exchange.node(), proxy, parts)? {
                 Some(_) => Err(Problem::new(StatusCode::CONFLICT, ROUTED_KEY_MESSAGE)),
                 None => Ok(None),
             };
@@ -112,7 +112,7 @@ pub(super) async fn handle(
     let is_user_input =
         is_preview || headers.get(COMMAND_HEADER).is_some_and(|command| command == COMMAND_NAME);
     let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();
-    let host = proxied::host_of(&parts.uri, headers);
+    let host = route_choice::host_of(&parts.uri, headers);
     let routes = proxy.routes.load_full();
     if let Some(resolved_key) = is_user_input.then(|| routes.resolve(&name, host)).flatten() {
         if !is_delete {
@@ -126,7 +126,7 @@ pub(super) async fn handle(
     // A URL that no route resolves may still be a cache key, for example of a file that a mirror stores by digest, or of a response whose
     // route was removed.
     let may_be_key = is_user_input && is_url(&name);
-    let is_own_object = match proxied::find_route(node, proxy, parts) {
+    let is_own_object = match route_choice::find_route(node, proxy, parts) {
         Ok(route) => route.is_none(),
         Err(_) if may_be_key => false,
         Err(problem) => return Err(problem),
@@ -161,7 +161,7 @@ pub(super) async fn handle(
 /// member or no route matches.
 async fn explain(exchange: &Exchange, proxy: &Arc<Proxy>, parts: &Parts) -> Option<Response<Body>> {
     admission::identify_member(exchange, parts);
-    let route = proxied::find_route(exchange.node(), proxy, parts).ok()?;
+    let route = route_choice::find_route(exchange.node(), proxy, parts).ok()?;
     let route = route.filter(|_| exchange.client.is_member())?;
     let mut get_request = parts.clone();
     get_request.method = Method::GET;

@@ -40,6 +40,7 @@ pub(crate) mod purge;
 mod put;
 pub(crate) mod request_body;
 pub(crate) mod route;
+mod route_choice;
 mod s3;
 mod text;
 pub(crate) mod tunnel;

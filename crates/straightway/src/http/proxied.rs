@@ -22,12 +22,13 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::request_body::RequestBody;
+use super::route_choice::host_of;
 use super::{purge, tunnel};
 use crate::auth::GuardedAction;
 use crate::boxed;
 pub(crate) use reply::problem_from_error;
 use reply::respond;
-pub(super) use request::{build_request, find_route, host_of};
+pub(super) use request::build_request;
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
 use upload::ForwardedBody;
 

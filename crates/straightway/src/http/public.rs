@@ -8,7 +8,7 @@ use straightway_proxy::{MEMBER_AUTH_HEADER, PublicUrl};
 
 use super::admission::route_of;
 use super::exchange::Exchange;
-use super::proxied::host_of;
+use super::route_choice::host_of;
 use crate::public_address::{RequestAddress, X_FORWARDED_PREFIX, is_warm_command};
 use crate::state::NodeState;
 

@@ -19,8 +19,8 @@ use super::exchange::{Exchange, ExchangePhase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{
-    admission, command, date, delete, get, host, protocols, proxied, public, purge, put, s3,
-    welcome,
+    admission, command, date, delete, get, host, protocols, proxied, public, purge, put,
+    route_choice, s3, welcome,
 };
 use crate::access_log::RequestRecord;
 use crate::boxed;
@@ -120,7 +120,7 @@ async fn respond(
                     return Ok(response);
                 }
             }
-            match proxied::find_route(exchange.node(), proxy, parts) {
+            match route_choice::find_route(exchange.node(), proxy, parts) {
                 Ok(Some(route)) => {
                     admission::identify_member(exchange, parts);
                     exchange.note_sender(&parts.headers);

@@ -19,7 +19,7 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::host::is_served;
 use super::problem::Problem;
-use super::{admission, proxied};
+use super::{admission, proxied, route_choice};
 use crate::auth::GuardedAction;
 use crate::certificate::ServedCertificate;
 use crate::state::NodeState;
@@ -32,7 +32,7 @@ pub(super) async fn handle(
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     let node = exchange.node();
-    let host = proxied::host_of(&parts.uri, &parts.headers);
+    let host = route_choice::host_of(&parts.uri, &parts.headers);
     // An answer names only paths that the client may read.
     let check_access = |path: &str| {
         if node.tokens.has_private_paths()
@@ -61,7 +61,7 @@ pub(super) async fn handle(
     {
         return Ok(None);
     }
-    let Some(route) = proxied::find_route(node, proxy, parts)? else { return Ok(None) };
+    let Some(route) = route_choice::find_route(node, proxy, parts)? else { return Ok(None) };
     if page_token.is_some() {
         if route.settings.bucket.is_none() {
             return Ok(None);

@@ -10,7 +10,7 @@ use super::body::Body;
 use super::command::{COMMAND_HEADER, COMMAND_MIRRORS};
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{admission, proxied, public, purge};
+use super::{admission, public, purge, route_choice};
 use crate::mirror_list::{
     ListedMirror, ReadableMirror, ReadableMirrors, format_origins, reachable_routes,
 };
@@ -155,7 +155,7 @@ fn first_readable(exchange: &Exchange, parts: &Parts, kind: &str) -> Option<List
 
 /// The node's URL for this client. Returns `None` if the request's host is invalid.
 fn node_url(exchange: &Exchange, parts: &Parts) -> Option<PublicUrl> {
-    let host = proxied::host_of(&parts.uri, &parts.headers);
+    let host = route_choice::host_of(&parts.uri, &parts.headers);
     let request_url = PublicUrl::from_authority(exchange.is_https(), host)?;
     Some(public::attached_url(parts).cloned().unwrap_or(request_url))
 }

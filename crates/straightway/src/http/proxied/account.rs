@@ -8,11 +8,11 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use straightway_mirrors::package::{AccountRequest, MAX_ACCOUNT_BYTES, unpack_account_body};
 
-use super::request::find_route;
 use crate::http::body::Body;
 use crate::http::exchange::{Exchange, ExchangePhase};
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
+use crate::http::route_choice::find_route;
 use crate::state::NodeState;
 
 /// Classifies a request that has to be searched for tokens. `refusal` is the result of its admission.

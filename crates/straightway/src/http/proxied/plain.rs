@@ -9,9 +9,10 @@ use straightway_cache::{CacheError, Object};
 use straightway_proxy::{HotBody, HotHit, MirrorHit, Proxy};
 
 use super::reply::{body_in_memory, stored_body, with_fallback};
-use super::request::{build_request, find_route, host_of};
+use super::request::build_request;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
+use crate::http::route_choice::{find_route, host_of};
 use crate::served::ProxyCacheOutcome;
 
 /// The fast path: serves a bodyless request from this thread's table of recently used fresh responses. On `None` or an error, the caller

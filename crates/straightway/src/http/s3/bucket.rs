@@ -14,7 +14,7 @@ use super::login::S3Identity;
 use super::refusal;
 use crate::auth::GuardedAction;
 use crate::http::exchange::Exchange;
-use crate::http::{admission, proxied, text};
+use crate::http::{admission, proxied, route_choice, text};
 use crate::served::{ProxyCacheOutcome, RouteOutcome};
 
 /// Maximum number of redirects to follow within a mirror, such as those for a renamed model.
@@ -42,7 +42,7 @@ impl<'a> MirrorBucket<'a> {
         login: &'a S3Identity,
     ) -> Vec<Self> {
         let Some(proxy) = exchange.node().proxy() else { return Vec::new() };
-        let host = proxied::host_of(&parts.uri, &parts.headers);
+        let host = route_choice::host_of(&parts.uri, &parts.headers);
         let routes = proxy.routes.load();
         let bucket_of = |route: &Arc<Route>| {
             let preset = route.preset().filter(|preset| preset.family() == Family::Hub)?;
@@ -135,7 +135,7 @@ impl<'a> MirrorBucket<'a> {
     /// Returns the mirror's route for a request built by [`Self::build_parts`]. Fails if a different route matches the path, because that
     /// route has its own permissions.
     pub(super) fn route_of(&self, parts: &Parts) -> Result<Arc<Route>, S3Error> {
-        let route = proxied::find_route(self.exchange.node(), self.proxy, parts)
+        let route = route_choice::find_route(self.exchange.node(), self.proxy, parts)
             .map_err(refusal::from_problem)?;
         let route = route.filter(|route| {
             route.preset() == Some(self.preset) && route.settings.path == self.route.settings.path

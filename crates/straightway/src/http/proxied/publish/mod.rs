@@ -24,11 +24,12 @@ use straightway_proxy::{Proxy, Route, UploadedNames};
 use self::rights::UploadRights;
 use self::spool::{Spool, SpoolWriter, SpooledRange};
 use super::reply::respond;
-use super::request::{build_request, host_of};
+use super::request::build_request;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
+use crate::http::route_choice::host_of;
 use crate::state::NodeState;
 
 /// What becomes of a received body.

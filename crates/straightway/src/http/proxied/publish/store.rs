@@ -20,7 +20,7 @@ use crate::auth::GuardedAction;
 use crate::http::authorize::{authorize, requester};
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
-use crate::http::proxied::request::host_of;
+use crate::http::route_choice::host_of;
 use crate::transfer_threads;
 
 /// Publishes `package` at `route`. If the future is dropped, that happens completely or not at all.
