@@ -253,6 +253,11 @@ impl Ledger {
         self.catalog.version_tags_at(id).map(|(_, tag)| tag)
     }
 
+    /// The branches and tags that point to the version `id` or have done so, in order.
+    pub fn tags_ever_at<'a>(&'a self, id: &ItemId) -> impl Iterator<Item = &'a Text> + use<'a> {
+        self.catalog.indexes().tags_by_version.get(id).map(|(_, tag)| tag)
+    }
+
     /// Whether `repository` has a version that was imported from a local folder. Such a repository is never requested upstream, until `rm`
     /// removes its last imported version.
     pub fn is_own_name(&self, repository: &RepositoryId) -> bool {
@@ -300,13 +305,18 @@ impl Ledger {
         leases.flat_map(move |lease| stems_of(key).filter_map(|stem| lease.files.get(stem)))
     }
 
+    /// Returns the items to which the response with the cache key `key` belongs.
+    pub fn items_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = (&'a ItemId, &'a Item)> {
+        self.catalog.indexes().keys.users(key).filter_map(|user| match user {
+            KeyUser::Item(id) => Some((&**id, self.item(id)?)),
+            KeyUser::Lease(_) => None,
+        })
+    }
+
     /// Returns the files of all items to which the response with the cache key `key` belongs.
     pub fn files_of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a File> {
-        let items = self.catalog.indexes().keys.users(key).filter_map(|user| match user {
-            KeyUser::Item(id) => self.item(id),
-            KeyUser::Lease(_) => None,
-        });
-        items.flat_map(move |item| stems_of(key).flat_map(move |stem| item.files_at(stem)))
+        let items = self.items_of(key);
+        items.flat_map(move |(_, item)| stems_of(key).flat_map(move |stem| item.files_at(stem)))
     }
 
     /// Returns a predicate that is true for a cache key that would be unused once `items` were removed.
@@ -320,6 +330,22 @@ impl Ledger {
     /// Returns the reason why a `prune` that started at `as_of` must not remove the version `id`, if any.
     pub fn prune_obstacle(&self, id: &ItemId, as_of: &VersionVector) -> Option<PruneObstacle> {
         commands::find_obstacle(&self.catalog, id, as_of)
+    }
+
+    /// As [`Self::prune_obstacle`], for a version whose tags are removed first.
+    pub fn obstacle_beside_tags(
+        &self,
+        id: &ItemId,
+        as_of: &VersionVector,
+    ) -> Option<PruneObstacle> {
+        commands::find_obstacle_beside_tags(&self.catalog, id, as_of)
+    }
+
+    /// When the version `id` last got a tag, which may have moved on since. A tag that was removed does not count.
+    pub fn last_tagging(&self, id: &ItemId) -> Option<ChangeTime> {
+        let ItemId::Version(_, version) = id else { return None };
+        let tags = self.catalog.indexes().tags_by_version.get(id);
+        tags.filter_map(|tag| self.content().tags.get(tag)?.last_move_to(version)).max()
     }
 
     /// Returns a key for each version of `repository` that sorts older versions first, as `(time, tie-breaker)`.

@@ -14,7 +14,7 @@ pub(crate) use forecast::tag_changes;
 pub(crate) use observed_tags::drop_stale_tags;
 pub(crate) use own_holds::spare_own_holds;
 pub use prune::PruneObstacle;
-pub(crate) use prune::find_obstacle;
+pub(crate) use prune::{find_obstacle, find_obstacle_beside_tags};
 pub(crate) use purge::{covered_items, covers_own_file, may_affect_ledger};
 pub(crate) use report::PendingHistoryEntry;
 

@@ -28,14 +28,23 @@ pub(crate) fn find_obstacle(
     id: &ItemId,
     as_of: &VersionVector,
 ) -> Option<PruneObstacle> {
+    if catalog.version_tags_at(id).next().is_some() {
+        return Some(PruneObstacle::Tag);
+    }
+    find_obstacle_beside_tags(catalog, id, as_of)
+}
+
+pub(crate) fn find_obstacle_beside_tags(
+    catalog: &Catalog,
+    id: &ItemId,
+    as_of: &VersionVector,
+) -> Option<PruneObstacle> {
     let item = catalog.item(id)?;
     let is_leased = |file: &File| {
         file.role == FileRole::Distinct
             && catalog.indexes().keys.users(&file.key).any(|user| user.lease().is_some())
     };
-    if catalog.version_tags_at(id).next().is_some() {
-        Some(PruneObstacle::Tag)
-    } else if item.holds().any(|hold| matches!(hold.owner, HoldOwner::Lock(_))) {
+    if item.holds().any(|hold| matches!(hold.owner, HoldOwner::Lock(_))) {
         Some(PruneObstacle::Lock)
     } else {
         // This check also detects a hold that was set since `as_of`, because setting a hold marks all of the item's files as newly added.

@@ -210,6 +210,11 @@ impl Item {
         self.files.entries().len() + self.records.entries().len() + self.holds.entries().len()
     }
 
+    /// The number of the last change that has added the item's files or kept them again.
+    pub fn last_addition(&self) -> u64 {
+        self.files.entries().iter().map(|fact| fact.made_by.number).max().unwrap_or_default()
+    }
+
     pub(crate) fn has_file_unknown_to(&self, position: &VersionVector) -> bool {
         self.files.unknown_to(position).next().is_some()
     }

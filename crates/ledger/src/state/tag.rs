@@ -44,6 +44,14 @@ impl TagHistory {
         })
     }
 
+    /// When the tag last came to point to `version` itself.
+    pub(crate) fn last_move_to(&self, version: &str) -> Option<ChangeTime> {
+        let OrSetEntry { value, made_by } =
+            self.0.iter().rfind(|it| *it.value.version == *version)?;
+        let moment = ChangeTime { number: made_by.number, time_ms: value.time_ms };
+        value.signature.is_none().then_some(moment)
+    }
+
     /// Whether the given ledger copy has seen every entry in this tag history.
     pub(crate) fn is_known_to(&self, position: &VersionVector) -> bool {
         self.0.iter().all(|fact| position.has(fact.made_by))
