@@ -26,6 +26,7 @@ mod name;
 pub mod package;
 mod path;
 mod preset;
+pub mod push;
 mod read_only;
 pub mod record;
 mod releases;

@@ -26,6 +26,11 @@ impl BundleBlob {
         Self { hex: HEXLOWER.encode(&Sha256::digest(bytes)), len: bytes.len() as u64 }
     }
 
+    /// Whether `bytes` have the blob's digest.
+    pub(crate) fn is_of(&self, bytes: &[u8]) -> bool {
+        has_digest(bytes, &self.hex)
+    }
+
     /// Parses the blob's digest. Returns `None` if `hex` is invalid.
     pub fn digest(&self) -> Option<Digest> {
         self.digest_text().parse().ok()

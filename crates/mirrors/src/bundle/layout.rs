@@ -183,6 +183,11 @@ impl BundleContents {
 }
 
 impl ImageParts {
+    /// False if the manifest describes a model or a package.
+    pub(crate) fn is_image(&self) -> bool {
+        self.titles.is_none()
+    }
+
     /// Parses `bytes` as an OCI manifest or index whose hex digest is `hex`.
     pub fn read(hex: &str, bytes: &[u8]) -> Result<Self, BundleError> {
         #[derive(Deserialize)]

@@ -141,7 +141,7 @@ fn manifests_in(list: &[u8]) -> Vec<Value> {
     parse_bounded(list).map(|ReferrerList { manifests }| manifests).unwrap_or_default()
 }
 
-fn parameter(query: &str, name: &str) -> Option<String> {
+pub(crate) fn parameter(query: &str, name: &str) -> Option<String> {
     let value =
         query.split('&').find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix('='))?;
     Some(percent_decode(value).into_owned())
