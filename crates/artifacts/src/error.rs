@@ -44,6 +44,9 @@ pub enum KeepError {
     /// The files of a bundle cannot be read. The inner error determines the HTTP status.
     #[error(transparent)]
     Transfer(#[from] TransferError),
+    /// A request of a push is refused. The inner error determines the HTTP status.
+    #[error(transparent)]
+    Push(#[from] straightway_mirrors::push::PushError),
     /// A soft purge has taken effect but could not be persisted, so a restart would undo it.
     #[error("a restart would undo the soft purge, because it cannot be recorded")]
     SoftPurgeNotPersisted(#[source] std::io::Error),

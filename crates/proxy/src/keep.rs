@@ -108,6 +108,11 @@ impl KeepablePath {
         located.blob_key(&located.resource.digest.clone().or_else(|| digest?.parse().ok())?)
     }
 
+    /// The stem of the body at a path that has its digest. Only bodies with a SHA-256 are shared among paths.
+    pub fn body_stem(&self) -> String {
+        self.blob_key(None).unwrap_or_else(|| self.stem())
+    }
+
     /// Whether the path's response describes files, as an index or a list does.
     pub fn is_document(&self) -> bool {
         self.located

@@ -17,6 +17,7 @@ pub mod explain;
 pub mod extent;
 pub mod keep;
 pub mod key;
+mod limits;
 mod logged;
 pub mod media_type;
 mod mirror;

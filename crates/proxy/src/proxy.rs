@@ -27,6 +27,7 @@ use crate::cache::response::{CacheResult, ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestPrediction, check};
+use crate::limits::warn_of_limits;
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::StepSource;
 use crate::mirror::hub::{
@@ -421,6 +422,14 @@ impl Proxy {
         Box::pin(self.mirrors.is_stored_for_all(request))
     }
 
+    /// Serves a stored blob of a reserved image, although no record may list it yet. Call it only for clients that may push that image.
+    pub fn get_pushed_blob<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(self.mirrors.serve_pushed_blob(request))
+    }
+
     /// Whether a mirror could answer this `GET` in full without its origin. `None` if a disk or member that may have the file is silent.
     pub fn can_serve<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, Option<bool>> {
         Box::pin(check::can_serve(&self.mirrors, request))
@@ -579,17 +588,5 @@ impl Proxy {
 
     fn bodies(&self) -> &BodyService {
         &self.cache.bodies
-    }
-}
-
-fn warn_of_limits(routes: &Routes, store: &ResponseStore) {
-    let configured_bytes = routes.largest_max_object();
-    let max_storable_bytes = store.max_storable_bytes();
-    if configured_bytes > max_storable_bytes {
-        tracing::warn!(
-            "max_object of a route is {} MiB, but the cache can hold objects of at most {} MiB; lower it, or raise --size",
-            configured_bytes.div_ceil(1 << 20),
-            max_storable_bytes >> 20,
-        );
     }
 }

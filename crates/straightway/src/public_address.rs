@@ -33,6 +33,29 @@ pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option
     )
 }
 
+/// Returns each `HOST` and `HOST:PORT` by which clients may know the node, as far as its settings and its certificate tell.
+pub(crate) fn known_addresses(node: &NodeState) -> Vec<String> {
+    let settings = &node.request_settings;
+    let mut hosts = node.certificate.as_ref().map(ServedCertificate::names).unwrap_or_default();
+    hosts.extend(settings.hosts.iter().map(|host| host.as_str().to_owned()));
+    if let Some(proxy) = node.proxy() {
+        let routes = proxy.routes.load();
+        hosts.extend(
+            routes.iter().filter_map(|route| Some(route.settings.host.as_ref()?.to_string())),
+        );
+    }
+    hosts.extend(["localhost", "127.0.0.1"].map(str::to_owned));
+    let mut addresses = hosts.clone();
+    for listener in node.addresses.http.iter().chain(&node.addresses.https) {
+        addresses.extend(hosts.iter().map(|host| format!("{host}:{}", listener.port())));
+        addresses.push(listener.to_string());
+    }
+    addresses
+        .extend(settings.host_ports.iter().map(|(host, port)| format!("{}:{port}", host.as_str())));
+    addresses.extend(settings.public_url.as_ref().map(|url| url.authority().to_owned()));
+    addresses
+}
+
 /// Replaces a loopback host in an `https` URL if the node's certificate does not cover it. Commands on the server accept that certificate
 /// under any name, but other clients do not.
 pub(crate) fn with_certified_host(node: &NodeState, url: PublicUrl) -> PublicUrl {

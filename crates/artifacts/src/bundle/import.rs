@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{Item, Text};
+use straightway_mirrors::Family;
 use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Proxy;
-use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
+use straightway_proxy::transfer::{BundleOperator, TransferError, TransferMirror, TransferStream};
 
 use super::access::ImportAccess;
 use super::conflicts::Conflicts;
@@ -191,6 +192,7 @@ impl OpenBundle<'_> {
             store.store_blob(&blob, bytes, unfinished_keys).await?;
         }
         if *mode == ImportMode::Artifacts {
+            store.mark_mutable_stale().await?;
             let mut destinations = store.store_names(artifacts).await?;
             destinations.extend(store.bodies.values().flatten().cloned());
             store.confirm_stored(&destinations).await?;
@@ -265,7 +267,13 @@ pub(super) fn find_sites(
         // These are facts about this site, which a bundle cannot know.
         record.is_retagged = false;
         record.clear_readers();
-        let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
+        let site = match at_own_address(proxy, operator, &record) {
+            Some((site, name)) => {
+                record.repository = name;
+                site
+            }
+            None => site_for(proxy, operator, record.kind, record.mirror.as_deref())?,
+        };
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();
         let joins_other_index = record.kind.family().is_package()
@@ -277,4 +285,22 @@ pub(super) fn find_sites(
         Ok((sites.entry(route.name().clone()).or_insert(Arc::new(site)).clone(), record))
     });
     sited_records.collect()
+}
+
+/// If an image is named with an address of the node, returns the mirror that its clients reach and the name for which they ask.
+fn at_own_address(
+    proxy: &Proxy,
+    operator: &BundleOperator,
+    image: &ArtifactRecord,
+) -> Option<(TransferMirror, String)> {
+    let (address, name) = image.repository.split_once('/')?;
+    let mut addresses = operator.addresses.iter().chain([&operator.host]);
+    if image.kind.family() != Family::Image || !addresses.any(|it| it.eq_ignore_ascii_case(address))
+    {
+        return None;
+    }
+    let client = BundleOperator { host: address.to_owned(), ..operator.clone() };
+    let site = site_for(proxy, &client, image.kind, None).ok()?;
+    // The mirror may serve another registry at that address.
+    image_name(&site, image).is_none().then(|| (site, name.to_owned()))
 }

@@ -22,7 +22,7 @@ use crate::keep::StoredFiles;
 use crate::stored::Artifact;
 
 /// Notes that an import opens the files which it brings to all clients of `site`.
-pub(super) async fn note_import(site: &TransferMirror, record: &mut ArtifactRecord) {
+pub(crate) async fn note_import(site: &TransferMirror, record: &mut ArtifactRecord) {
     record.import_routes.insert(site.route().key_path());
     for index in 0..record.files.len() {
         let file = &record.files[index];
@@ -90,7 +90,7 @@ pub(super) fn proof_at(
     site.request(path, &if is_package { EntrySelector::Any } else { EntrySelector::Name })
 }
 
-pub(super) async fn has_proof(
+pub(crate) async fn has_proof(
     holders: &HolderClient,
     proof: &ProxyRequest,
 ) -> Result<bool, TransferError> {

@@ -45,7 +45,7 @@ pub(super) struct BundleStore {
 }
 
 /// The cache keys of the bodies that an import is currently writing. Used to remove the partial bodies if the import is aborted.
-pub(super) type UnfinishedKeys = Mutex<BTreeSet<String>>;
+pub(crate) type UnfinishedKeys = Mutex<BTreeSet<String>>;
 
 impl BundleStore {
     pub(super) fn new(proxy: &Proxy, access: &ImportAccess, is_for_one_route: bool) -> Self {
@@ -186,6 +186,19 @@ impl BundleStore {
         self.write_copies(blob, rest, bytes, None, unfinished_keys).await
     }
 
+    /// As [`Self::store_blob`], for bytes whose digest the node has computed together with their BLAKE3.
+    pub(super) async fn store_hashed(
+        &self,
+        blob: &BundleBlob,
+        (bytes, hash): (TransferStream<'_>, blake3::Hash),
+        unfinished_keys: &UnfinishedKeys,
+    ) -> Result<(), TransferError> {
+        match self.skip_intact(self.destinations(blob)).await? {
+            [] => Ok(()),
+            rest => self.write_copies(blob, rest, bytes, Some(hash), unfinished_keys).await,
+        }
+    }
+
     /// Stores a blob at the first of `destinations`, and at each further one that lacks an intact copy. The first write consumes `bytes`,
     /// and later writes read the first copy back.
     async fn write_copies(
@@ -243,13 +256,9 @@ impl BundleStore {
         verify_blob(blob, Vec::new(), bytes).await
     }
 
-    /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
-    pub(super) async fn store_names(
-        &self,
-        artifacts: &[RecordWithMirror],
-    ) -> Result<Vec<ImportDestination>, TransferError> {
-        // Invalidate the cached branches and 404s of these repositories, including the copies on other members. While fresh, they would
-        // hide the imported files.
+    /// Invalidates the cached branches and 404s of the planned bodies' mirrors, including the copies on other members. While fresh, they
+    /// would hide the imported files.
+    pub(super) async fn mark_mutable_stale(&self) -> Result<(), TransferError> {
         let mut roots = BTreeSet::new();
         for destination in self.bodies.values().flatten() {
             roots.extend(TransferMirror::root_of(&self.request(destination)?));
@@ -258,6 +267,14 @@ impl BundleStore {
         for root in roots {
             self.holders.mark_mutable_stale(&root).await;
         }
+        Ok(())
+    }
+
+    /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
+    pub(super) async fn store_names(
+        &self,
+        artifacts: &[RecordWithMirror],
+    ) -> Result<Vec<ImportDestination>, TransferError> {
         let mut running_stores = FuturesUnordered::new();
         let mut destinations = Vec::new();
         for (site, record) in artifacts {

@@ -104,13 +104,7 @@ impl Importer {
             leftovers: keeps.leftovers.clone(),
             committer: committer.clone(),
             evicted: evicted.clone(),
-            access: ImportAccess {
-                ledger: keeps.ledger.clone(),
-                proxy: keeps.proxy.clone(),
-                members: keeps.members.clone(),
-                files: keeps.files.clone(),
-                checker: keeps.checker.clone(),
-            },
+            access: ImportAccess::new(keeps),
         }
     }
 
@@ -513,7 +507,11 @@ fn is_held_longer(ledger: &Ledger, id: &ItemId, hold: &NewHold) -> bool {
 
 /// Builds the hold, the ledger entry that protects an imported version from eviction. The hold is named as `warm --keep` would name it, so
 /// that `warm --keep 0` can release it.
-fn hold_of(record: &ArtifactRecord, owner: HoldOwner, keep_time: KeepDuration) -> NewHold {
+pub(super) fn hold_of(
+    record: &ArtifactRecord,
+    owner: HoldOwner,
+    keep_time: KeepDuration,
+) -> NewHold {
     let tag = record
         .tags
         .first()

@@ -131,7 +131,7 @@ impl KeepMaker {
             // lost after the lookup above.
             None => self.leases.begin(requester, LeasePhase::Storing, Vec::new()).await?,
         };
-        let operator = BundleOperator { host, route: None, token };
+        let operator = BundleOperator { host, token, ..BundleOperator::default() };
         let outcome = async {
             if let Some(missing_file) =
                 resolved_paths.iter().find_map(ResolvedPaths::first_missing).filter(|_| has_fetched)

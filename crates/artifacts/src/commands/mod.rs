@@ -6,6 +6,7 @@
 //! | file | command |
 //! |---|---|
 //! | `import.rs`, `own.rs` | `import`, and its rules for own names |
+//! | `push/` | pushes of images, and their retention |
 //! | `keep.rs` | `POST /api/keeps` |
 //! | `commit.rs` | the commit of each command that adds files |
 //! | `choices.rs` | the files that are kept for a branch or tag |
@@ -33,6 +34,7 @@ mod locked;
 mod own;
 mod prune;
 mod purge;
+mod push;
 mod records;
 mod remove;
 mod tag;
@@ -53,6 +55,7 @@ pub use kept_names::KeptNames;
 pub use own::{ImportRights, OwnNames};
 pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow, Pruner};
 pub use purge::Purger;
+pub use push::{BlobHashes, Manifests, PushTarget, PushedBytes, PushedManifest, Pusher, Uploads};
 pub(crate) use records::RecordWriter;
 pub use remove::{ArtifactRemoval, Remover};
 pub use tag::{TagReport, TagRequest, Tagger};

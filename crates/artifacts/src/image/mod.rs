@@ -9,5 +9,6 @@
 pub(crate) mod attestations;
 mod kept_platforms;
 pub(crate) mod layout;
+mod parts;
 pub(crate) mod versions;
 pub(crate) mod warm;

@@ -7,7 +7,7 @@ use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ImageDescriptor, ImageManifest, Sha256};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 
-use super::attestations;
+use super::{attestations, parts};
 use crate::stored::batch::ProbeBatch;
 use crate::stored::files::{FileContent, UnmeasuredFile, measure};
 use crate::stored::repository::StoredRepository;
@@ -94,6 +94,8 @@ pub(crate) async fn list_versions(
     }
     let (mut versions, manifests): (Vec<_>, Vec<_>) = versions.into_iter().unzip();
     keys.attach_referrers(repository, &mut versions, &manifests);
+    parts::assign(repository, &mut versions);
+    parts::attach_former_signatures(repository, &mut versions, &manifests);
     versions
 }
 
@@ -303,8 +305,11 @@ impl ImageKeys<'_> {
                 None => images.push(index),
             }
         }
-        let kept_versions: BTreeSet<_> =
+        // Only a push keeps an own attachment by itself, and means it to go with its image.
+        let mut kept_versions: BTreeSet<_> =
             repository.keeps.iter().map(|keep| &keep.version).collect();
+        kept_versions
+            .retain(|digest| !self.records.get(digest.as_str()).is_some_and(|it| it.is_own));
         for image in images {
             let mut pending = Vec::from_iter(&manifests[image]);
             let mut seen = BTreeSet::new();

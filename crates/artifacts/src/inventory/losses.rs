@@ -1,6 +1,6 @@
 //! Compares a repository's cached versions with its kept (eviction-protected) versions, and adds the lost versions, files and tags to the
 //! listing.
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use straightway_mirrors::Family;
 use straightway_proxy::key::ResponseKey;
@@ -35,20 +35,30 @@ pub(super) async fn add_lost(
     for key in &repository.keys {
         search.keys.entry(key.url()).or_default().push(key);
     }
+    let mut positions = positions_by_version(versions);
     for keep in &repository.keeps {
-        search.add_version(keep, versions);
-        for pointer in keep.pointers(repository.preset) {
-            search.add_pointer(keep, pointer, branch_commits.get(pointer), versions);
+        if !positions.contains_key(&keep.version) && search.add_version(keep, versions) {
+            positions = positions_by_version(versions);
         }
-        for artifact in versions.iter_mut().filter(|artifact| is_same_version(keep, artifact)) {
+        for pointer in keep.pointers(repository.preset) {
+            let count = versions.len();
+            search.add_pointer(keep, pointer, branch_commits.get(pointer), versions);
+            if let Some(positions) = positions.get_mut(&keep.version) {
+                positions.extend(count..versions.len());
+            }
+        }
+        // An image is listed once for each tag, and the paths of imported tags have nothing to mark.
+        let paths: Vec<_> = keep.paths.iter().filter(|path| search.has_trace(path)).collect();
+        for position in positions.get(&keep.version).into_iter().flatten() {
+            let artifact = &mut versions[*position];
             let unlisted_files =
-                measure(repository, batch, search.unlisted_files(keep, artifact)).await;
+                measure(repository, batch, search.unlisted_files(&paths, artifact)).await;
             // A kept layer that no stored manifest mentions means that one platform's manifest is lost, even if the other manifests are
             // stored.
             artifact.is_listed &= !is_image || unlisted_files.is_empty();
             artifact.files.extend(unlisted_files);
             artifact.files.sort_by(|file, other| file.name.cmp(&other.name));
-            search.mark_kept_and_lost(keep, artifact);
+            search.mark_kept_and_lost(&paths, artifact);
         }
     }
 }
@@ -64,13 +74,20 @@ impl LossSearch<'_> {
         self.keys.get(path.key.url()).map(Vec::as_slice).unwrap_or_default()
     }
 
-    fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) {
+    fn has_trace(&self, path: &KeptRepositoryPath) -> bool {
+        let KeptRepositoryPath { response, subject, .. } = path;
+        response.was_stored
+            || response.blob.is_some()
+            || subject.file.is_some()
+            || !self.keys_of(path).is_empty()
+    }
+
+    /// Adds an entry for a `keep` that has none. Returns whether it did.
+    fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) -> bool {
         // Add no entry if all kept paths are stored. A complete version may have no entry of its own, for example one platform of a
         // multi-platform image.
-        if versions.iter().any(|artifact| is_same_version(keep, artifact))
-            || keep.stored_paths().all(|path| self.is_stored(path))
-        {
-            return;
+        if keep.stored_paths().all(|path| self.is_stored(path)) {
+            return false;
         }
         let mut artifact = self.repository.empty_artifact(Some(keep.version.clone()));
         if self.is_image {
@@ -81,6 +98,7 @@ impl LossSearch<'_> {
         // The new entry replaces the placeholder for layers without a manifest, which has no revision.
         versions.retain(|artifact| artifact.revision.is_some());
         versions.push(artifact);
+        true
     }
 
     /// Restores the branch or tag `pointer` on the version that was kept under it (`keep`), if no entry of `versions` has it. Does not
@@ -123,17 +141,17 @@ impl LossSearch<'_> {
         }
     }
 
-    /// Returns the files of `keep` that are missing from `artifact.files`, because no stored response mentions them.
+    /// Returns the files of the kept `paths` that are missing from `artifact.files`, because no stored response mentions them.
     fn unlisted_files<'a>(
         &self,
-        keep: &'a RepositoryKeep,
+        paths: &[&'a KeptRepositoryPath],
         artifact: &Artifact,
     ) -> Vec<UnmeasuredFile<'a>> {
         let mut seen_names: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
         // For models and packages, skip paths that have a stored response. If such a path yielded no file, it is a redirect or belongs to a
         // branch that has moved.
-        let kept_paths =
-            keep.stored_paths().filter(|kept_path| self.is_image || !self.is_stored(kept_path));
+        let kept_paths = paths.iter().copied().filter(|path| path.response.was_stored);
+        let kept_paths = kept_paths.filter(|path| self.is_image || !self.is_stored(path));
         let to_file = |kept_path: &'a KeptRepositoryPath| {
             let name = kept_path.subject.file.as_ref().filter(|name| seen_names.insert(*name))?;
             let response = &kept_path.response;
@@ -157,9 +175,9 @@ impl LossSearch<'_> {
         kept_paths.filter_map(to_file).collect()
     }
 
-    /// Flags the files of `artifact` as kept or lost according to `keep`, and adds the kept cache keys to the artifact.
-    fn mark_kept_and_lost(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
-        for path in &keep.paths {
+    /// Flags the files of `artifact` as kept or lost according to the kept `paths`, and adds the kept cache keys to the artifact.
+    fn mark_kept_and_lost(&self, paths: &[&KeptRepositoryPath], artifact: &mut Artifact) {
+        for &path in paths {
             let KeptRepositoryPath { response, subject, key } = path;
             let files = &mut artifact.files;
             let is_absent = response.was_stored && !self.is_stored(path);
@@ -187,4 +205,15 @@ impl LossSearch<'_> {
 
 fn is_same_version(keep: &RepositoryKeep, artifact: &Artifact) -> bool {
     artifact.has_version(Some(&keep.version))
+}
+
+/// Returns the positions in `versions` of the entries to which a keep with each commit, digest, version or tag belongs.
+fn positions_by_version(versions: &[Artifact]) -> HashMap<String, BTreeSet<usize>> {
+    let mut positions = HashMap::<_, BTreeSet<_>>::new();
+    for (position, artifact) in versions.iter().enumerate() {
+        for name in artifact.revision.iter().chain(&artifact.pointers).chain(&artifact.parts) {
+            positions.entry(name.clone()).or_default().insert(position);
+        }
+    }
+    positions
 }

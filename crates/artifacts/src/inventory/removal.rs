@@ -396,10 +396,13 @@ impl RemovalPlanner<'_> {
         spared_tags: &HashSet<&str>,
     ) -> HashSet<String> {
         let mut urls = HashSet::new();
-        let [removed_revisions, retained_revisions]: [HashSet<_>; 2] =
-            [to_remove, to_retain].map(|artifacts| {
-                artifacts.iter().filter_map(|artifact| artifact.revision.as_ref()).collect()
+        let [removed_revisions, mut retained_revisions]: [HashSet<_>; 2] = [to_remove, to_retain]
+            .map(|artifacts| {
+                artifacts.iter().flat_map(|it| it.revision.iter().chain(&it.parts)).collect()
             });
+        for attachment in to_remove.iter().filter(|artifact| artifact.is_attachment) {
+            retained_revisions.retain(|revision| attachment.revision.as_ref() != Some(revision));
+        }
         let kept_versions = repository.keeps.iter().map(|keep| &keep.version);
         let mut versions: BTreeSet<_> = kept_versions
             .filter(|version| {

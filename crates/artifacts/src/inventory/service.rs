@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Family, Preset};
+use straightway_proxy::Route;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
     CacheQuery, CacheQueryResponse, InventoryError, KeyForm, Probe, PullCoverage, PullStats,
@@ -84,6 +85,12 @@ impl<'a> Inventory<'a> {
                 })
                 .for_each(&mut visit);
         })
+    }
+
+    /// Whether `keep_tags` has `tag` at any route that serves the records of `route`.
+    pub(crate) fn keeps_tag(&self, route: &Route, tag: &str) -> bool {
+        let routes = self.caches.local.routes().iter().filter(|it| it.shares_records_with(route));
+        routes.filter_map(|it| it.settings.mirror.as_ref()).any(|it| it.retention.keeps(tag))
     }
 
     /// Calls `visit` for each artifact in the given `repositories` of the mirror kind `kind`.

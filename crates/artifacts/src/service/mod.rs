@@ -14,7 +14,7 @@ use self::record_source::MirrorRecords;
 use crate::cluster::ClusterLink;
 use crate::commands::{
     CachePurger, Choices, Chores, Confirmer, EvictedVersions, Exporter, Importer, KeepCommitter,
-    KeepMaker, OwnNames, Pruner, Purger, RecordWriter, Remover, Tagger, Verifier,
+    KeepMaker, OwnNames, Pruner, Purger, Pusher, RecordWriter, Remover, Tagger, Verifier,
 };
 use crate::error::KeepError;
 use crate::history::{History, VersionDates};
@@ -34,8 +34,9 @@ pub struct Artifacts {
     pub choices: Choices,
     pub importer: Importer,
     pub exporter: Exporter,
-    pub remover: Remover,
-    pub pruner: Pruner,
+    pub pusher: Pusher,
+    pub remover: Arc<Remover>,
+    pub pruner: Arc<Pruner>,
     pub purger: Arc<Purger>,
     pub tagger: Tagger,
     pub verifier: Arc<Verifier>,
@@ -70,13 +71,16 @@ impl Artifacts {
             let committer = Arc::new(KeepCommitter::new(&keeps));
             let evicted = Arc::new(EvictedVersions::new(&keeps, &finder));
             let caches = Arc::new(CachePurger::new(&keeps));
+            let remover = Arc::new(Remover::new(&keeps, &finder, &caches));
+            let pruner = Arc::new(Pruner::new(&keeps, &finder));
             Ok(Arc::new(Self {
                 keep_maker: Arc::new(KeepMaker::new(&keeps, &records, &committer)),
                 choices: Choices::new(&keeps, &records),
                 importer: Importer::new(&keeps, &committer, &evicted),
                 exporter: Exporter::new(&keeps, &finder),
-                remover: Remover::new(&keeps, &finder, &caches),
-                pruner: Pruner::new(&keeps, &finder),
+                pusher: Pusher::new(&keeps, &committer, &remover, &pruner),
+                remover,
+                pruner,
                 purger: Arc::new(Purger::new(&keeps, &caches)),
                 tagger: Tagger::new(&keeps, &finder),
                 verifier: Arc::new(Verifier::new(&keeps, &finder)),
@@ -99,7 +103,8 @@ impl Artifacts {
             tokio::join!(
                 Box::pin(self.keeps.ledger.maintain()),
                 self.keeps.watcher.run(),
-                self.chores.run()
+                self.chores.run(),
+                Box::pin(self.pusher.run())
             );
         })
     }

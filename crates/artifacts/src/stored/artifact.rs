@@ -35,6 +35,9 @@ pub struct Artifact {
     pub attachments: Vec<Attachment>,
     /// Whether this is a signature or OCI referrer of another image. Such an artifact is listed only when requested by tag or digest.
     pub(crate) is_attachment: bool,
+    /// The digests of the own versions without a tag that belong to this image: the platforms and attachments that were pushed by themselves.
+    /// They are not listed, and go with the last image that has them.
+    pub(crate) parts: Vec<String>,
     /// The ledger's records (file lists and metadata) for this version. A package has one record per index that lists it. An image has one
     /// `Artifact` per tag, and these share the records. Each record lists all tags, so separate copies would take quadratic space.
     pub(crate) records: Arc<Vec<ArtifactRecord>>,

@@ -62,6 +62,7 @@ impl StoredRepository {
             fallback_for: Vec::new(),
             attachments: Vec::new(),
             is_attachment: false,
+            parts: Vec::new(),
             records: Arc::default(),
             aliases: Vec::new(),
             locks: BTreeSet::new(),

@@ -10,7 +10,7 @@
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
 //!
-//! The seeds of `own_packages`, `locks`, `hub_lists` and `refusals` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
+//! The seeds of `own_packages`, `locks`, `pushes`, `hub_lists` and `refusals` follow only `SITE_SEED`, `SITE_SEEDS` and `SITE_FAILURES`.
 #![cfg(target_os = "linux")]
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
@@ -37,6 +37,7 @@ mod overtaken;
 mod own_packages;
 mod owners;
 mod pruning;
+mod pushes;
 mod races;
 #[cfg(target_env = "gnu")]
 mod read_errors;

@@ -10,7 +10,8 @@ use crate::world::catalog::Repository;
 use crate::{ONE_TEST, bundles, offline_site, passes};
 
 fn reasons(site: &Site, keep_last: Option<usize>, unused_for_ms: Option<u64>) -> Vec<PruneReason> {
-    let request = PruneRequest { names: Vec::new(), keep_last, unused_for_ms, remove: true };
+    let request =
+        PruneRequest { keep_last, unused_for_ms, remove: true, ..PruneRequest::default() };
     let pruning = site.machines[0].spawn(|node| async move { node.prune(request).await });
     let report = site.finish(pruning).expect("an end").expect("a report");
     report.versions.iter().map(|version| version.reason).collect()

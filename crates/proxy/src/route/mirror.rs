@@ -11,6 +11,7 @@ use straightway_mirrors::{
 
 use super::allow::ServerTrust;
 use super::listing::FileListing;
+use super::retention::Retention;
 use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
 use super::{
     Route, Routes, Target, has_host_characters, spelling, truncate_and_hash, without_default_port,
@@ -181,6 +182,7 @@ impl RouteSettings {
             fetch_ahead: preset.family().installs().is_some(),
             signing_key: None,
             rules: None,
+            retention: Retention::default(),
         });
         route.policy.default_lifetime = Some(DEFAULT_TTL);
         route.policy.not_found_lifetime = Some(DEFAULT_TTL);

@@ -14,6 +14,7 @@ use super::hosts::{AllowedHost, HostPattern};
 use super::name_rules::NameRules;
 use super::pattern::PathPattern;
 use super::protocol::Protocol;
+use super::retention::Retention;
 use super::transport::{NoProxy, OutgoingProxy, RouteTls};
 
 /// The settings of a route: which requests it matches, and whether they are answered by an origin or from objects uploaded to the node.
@@ -193,6 +194,9 @@ pub struct MirrorSettings {
     /// The `allow` and `deny` rules for repository names. With `None`, the mirror serves every repository, and forwards requests for any
     /// other path to the origin.
     pub rules: Option<NameRules>,
+    /// Which builds of own images stay.
+    #[doc(hidden)]
+    pub retention: Retention,
 }
 
 /// The address of an origin.

@@ -30,6 +30,7 @@ use crate::artifacts::stock::OfflineSnapshot;
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
+use crate::public_address::known_addresses;
 use crate::state::NodeState;
 use crate::warm::{minutes_warning, parse_keep_time};
 
@@ -351,5 +352,5 @@ fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, Prob
 pub(super) fn operator_of(node: &NodeState, headers: &HeaderMap) -> BundleOperator {
     let token = member_token(node, headers);
     let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();
-    BundleOperator { host, route: None, token }
+    BundleOperator { host, route: None, token, addresses: known_addresses(node) }
 }

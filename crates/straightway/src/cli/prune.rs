@@ -34,6 +34,10 @@ pub(super) struct PruneArgs {
     /// Spare the versions that have arrived or were pulled within this time, such as 90d
     #[arg(long, visible_alias = "older-than", group = "rule", value_name = "DURATION", value_parser = parse_age)]
     unused_for: Option<Duration>,
+    /// Also take tagged builds of the own images that are named, unless keep_tags of their route has the tag
+    #[arg(long, requires = "names")]
+    #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
+    untag: bool,
     /// Remove the versions in the plan, kept ones too
     #[arg(long, short)]
     yes: bool,
@@ -82,6 +86,7 @@ impl PruneArgs {
             unused_for_ms: self
                 .unused_for
                 .map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),
+            untag: self.untag,
             remove: self.yes && !self.dry_run,
         })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
@@ -130,6 +135,7 @@ impl PruneArgs {
             PruneReason::Old => format!("not among the newest {count}"),
             PruneReason::Tag => format!("tagged {}", version.tags.join(", ")),
             PruneReason::Lock => "a lock file holds it".to_owned(),
+            PruneReason::Needed if !version.tags.is_empty() => format!("belongs to {adapter}"),
             PruneReason::Needed => format!("the base of {adapter}"),
             PruneReason::UnknownNeeds => {
                 format!("the base of {adapter} is not known; verify or rm that adapter")
@@ -144,6 +150,7 @@ impl PruneArgs {
             PruneReason::LastOwn => "the last version of an own model, image or package".to_owned(),
             PruneReason::Pulled => format!("pulled within {age}"),
             PruneReason::Arrived => format!("arrived within {age}"),
+            PruneReason::Young => "pushed without a tag within a day".to_owned(),
             PruneReason::UnknownPulls => format!("its use within {age} is not known"),
             PruneReason::UnknownTags => "its tags cannot be read; rm removes it".to_owned(),
             PruneReason::MemberAway => "a member is away".to_owned(),

@@ -24,7 +24,15 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
         .into_iter()
         .chain(slips)
         .chain(shared_origin_warnings(settings))
+        .chain(settings.live.routing.routes.iter().find_map(retention_warning))
         .collect()
+}
+
+fn retention_warning(route: &RouteSettings) -> Option<(&'static str, String)> {
+    let mirror = route.mirror.as_ref()?;
+    let takes_pushes = mirror.rules.as_ref().is_some_and(|rules| !rules.own.is_empty());
+    let text = "keep_last has no effect without own_names, because only pushes apply it; for mirrored images, run straightway prune";
+    (mirror.retention.keep_last.is_some() && !takes_pushes).then(|| ("keep_last", text.to_owned()))
 }
 
 /// Warns about each route that reads the cache of a mirror with fewer readers.

@@ -263,6 +263,7 @@ impl From<KeepError> for Problem {
             KeepError::NoSpace(reason) => Self::new(StatusCode::INSUFFICIENT_STORAGE, reason),
             KeepError::Cache(error) => ObjectError::from(error).into(),
             KeepError::Cluster(error) => ObjectError::from(error).into(),
+            KeepError::Push(error) => Self::new(error.status(), error.to_string()),
             KeepError::Transfer(error) => Self::new(error.status(), error.to_string()),
             KeepError::SoftPurgeNotPersisted(error) => ObjectError::SoftPurgeNotSaved(error).into(),
             KeepError::Ledger(_) if error.is_out_of_space() => {

@@ -1,9 +1,12 @@
 //! Handles requests that match a route, from the cache or the origin.
 pub(super) mod account;
+mod importing;
 pub(super) mod plain;
 pub(super) mod publish;
+pub(super) mod push;
 mod reply;
 mod request;
+mod spool;
 mod upload;
 
 use std::sync::Arc;
@@ -26,9 +29,11 @@ use super::route_choice::host_of;
 use super::{purge, tunnel};
 use crate::auth::GuardedAction;
 use crate::boxed;
+use push::Push;
 pub(crate) use reply::problem_from_error;
 use reply::respond;
 pub(super) use request::build_request;
+use straightway_proxy::transfer::BUNDLE_CALL_HEADER;
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
 use upload::ForwardedBody;
 
@@ -62,6 +67,21 @@ pub(super) async fn handle(
     let mut may_write = true;
     // A member's writes store the files of an import, which it has checked itself.
     if publish::checks_writes(exchange.node(), &route, &parts) && !exchange.client.is_member() {
+        if let Some(push) = Push::classify(&route, &parts) {
+            let Some(digest) = push.blob_to_read().cloned() else {
+                let pushing = || push.handle((exchange, proxy, route), (parts, body));
+                return Ok(boxed::in_place(pushing).await);
+            };
+            if !is_forwarded
+                && Box::pin(push.prepare_read((exchange, proxy, &route), &parts, digest)).await
+            {
+                let request = build_request(exchange, route, parts);
+                let response = proxy.get_pushed_blob(&request).await;
+                return Box::pin(respond(exchange, &request, response))
+                    .await?
+                    .ok_or_else(unreadable_error);
+            }
+        }
         if let Some(write) = publish::classify(&route, &parts) {
             let may_forward = authorize_forward(exchange, &route, &parts);
             let upload =
@@ -70,7 +90,13 @@ pub(super) async fn handle(
         }
         may_write = !publish::is_search(&route, &parts);
     }
-    if is_forwarded && let Err(problem) = authorize_forward(exchange, &route, &parts) {
+    // Such a call may also look for a blob that the member's client may only read.
+    let is_member_call =
+        exchange.client.is_member() && parts.headers.contains_key(BUNDLE_CALL_HEADER);
+    if is_forwarded
+        && !is_member_call
+        && let Err(problem) = authorize_forward(exchange, &route, &parts)
+    {
         if !route.looks_read_only(&parts.method, &parts.uri) {
             if !body.is_end_stream() {
                 exchange.linger();

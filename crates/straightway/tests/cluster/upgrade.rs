@@ -12,6 +12,7 @@ use straightway_testing::random_bytes;
 use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
 use crate::replicas::site::{ClusterSite, Shipment, WARM, eventually, printed};
+use crate::scripted::pushes::Pipeline;
 use crate::scripted::releases::{Release, Services, Source};
 use crate::scripted::site::Site;
 use crate::stripes::{Files, LEN, stored_bytes};
@@ -290,6 +291,38 @@ fn members_of_both_releases_agree_on_what_a_purge_or_keep_leaves_of_an_own_versi
     site.settle();
     assert_agreement(&site, 1);
     site.assert_not_served(None, &public.releases);
+}
+
+#[test]
+fn an_upgraded_member_takes_pushes_that_all_members_serve() {
+    let Some(previous) = previous_release() else { return };
+    let registry = Origin::answering(|_| Reply::status(404));
+    let route = format!(
+        "[[route]]\nmirror = 'docker'\norigin = '{}'\nown_names = ['acme/*']",
+        registry.url()
+    );
+    let mut site = mixed_site(previous, &route, &[]);
+    let client = |site: &ClusterSite, at: usize| {
+        Pipeline::new(&[site.nodes.node(at).data], "acme/app", None)
+    };
+    let layers = [1, 2, 3].map(|seed| random_bytes(seed, 3 << 20));
+    client(&site, NEW).push("1", &layers[0]);
+    client(&site, NEW).push("2", &layers[1]);
+    assert_eq!(client(&site, OLD).ask("POST", "blobs/uploads/").status, 405);
+    site.run(NEW, &["prune", "--untag", "--keep-last", "1", "--yes", "docker:acme/app"]);
+    site.wait_for_all_replicas();
+    for at in 0..3 {
+        assert_eq!(client(&site, at).tags(), ["2"]);
+        assert!(client(&site, at).pull("2").as_ref() == Ok(&layers[1]));
+    }
+    for at in [1, OLD] {
+        upgrade(&mut site.nodes, at);
+        site.settle();
+    }
+    let members = [0, 1, 2].map(|at| site.nodes.node(at).data);
+    let balanced = Pipeline::new(&members, "acme/app", None);
+    balanced.push("3", &layers[2]);
+    assert!(["2", "3"].map(|tag| balanced.pull(tag).unwrap()) == layers[1..]);
 }
 
 #[test]

@@ -48,6 +48,7 @@ mod probe;
 mod process;
 mod prune;
 mod public_address;
+mod pushes;
 mod reaching_nodes;
 mod redaction;
 mod reload;

@@ -121,7 +121,6 @@ fn no_spelling_of_a_reserved_name_reaches_the_service() {
         "/v2/org/acme/manifests/latest",
         "/v2/org/acme/tags/list",
         &format!("/v2/org/acme/blobs/{digest}"),
-        &format!("/v2/org/acme/referrers/{digest}"),
         "/huggingface/api/models/Org/Acme",
         "/huggingface/org/acme/resolve/main/config.json",
         "/huggingface/org/acme.git/info/refs",
@@ -130,6 +129,8 @@ fn no_spelling_of_a_reserved_name_reaches_the_service() {
         let upload = site.node.client().request("PUT", path, &[], Some(b"{}")).unwrap();
         assert!(matches!(upload.status, 400..500), "{path}: {}", upload.status);
     }
+    // Clients would take a 404 for a registry without this API.
+    assert_eq!(site.get(&format!("/v2/org/acme/referrers/{digest}")).status, 200);
     for path in ["/pypi/acme-tools", "/npm/-/x/acme", "/npm/x/../acme"] {
         assert!(matches!(site.get(path).status, 400..500), "{path}");
     }

@@ -105,9 +105,11 @@ pub(super) fn select_from_stored(
             ));
         }
     }
+    let parts: BTreeSet<_> = kept_artifacts.values().flat_map(parts_of).collect();
     for (id, item) in versions_of(ledger, name) {
         let ItemId::Version(repository, version) = id else { continue };
-        if !item.is_held() || kept_artifacts.contains_key(id) {
+        let is_named = name.version.as_deref() == Some(version);
+        if !item.is_held() || kept_artifacts.contains_key(id) || parts.contains(id) && !is_named {
             continue;
         }
         if let Some(platform) = platform_of_index(stored_artifacts, repository, version, item) {
@@ -201,7 +203,7 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     if let Some(references) = item.map(references_of) {
         artifact.attachments.retain(|attachment| {
             let mut names = attachment.tag.iter().chain([&attachment.digest]);
-            names.any(|name| references.contains(name.as_str()))
+            names.any(|name| references.contains(name.as_str()) || artifact.parts.contains(name))
         });
     }
     let attachment_files: BTreeSet<_> =
@@ -234,7 +236,7 @@ fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     let id = item_of(artifact);
     let is_recorded = ledger.item(&id).is_some_and(Item::is_recorded);
     artifact.pointers.retain(|tag| !is_recorded && target(tag).is_none());
-    let tags = ledger.tags(&repository).filter(|tag| target(tag).as_ref() == Some(&id));
+    let tags = ledger.tags_ever_at(&id).filter(|tag| target(tag).as_ref() == Some(&id));
     artifact.pointers.extend(tags.map(ToString::to_string));
 }
 
@@ -248,6 +250,11 @@ fn repository_of(artifact: &Artifact) -> RepositoryId {
     let root = artifact.route.root().unwrap_or_default();
     let mirror = MirrorId::new(artifact.name.kind.about().name, &root);
     RepositoryId::new(mirror, &artifact.name.repository)
+}
+
+fn parts_of(artifact: &Artifact) -> impl Iterator<Item = ItemId> {
+    let repository = repository_of(artifact);
+    artifact.parts.iter().map(move |digest| repository.version(digest.as_str()))
 }
 
 fn item_of(artifact: &Artifact) -> ItemId {

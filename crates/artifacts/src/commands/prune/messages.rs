@@ -14,6 +14,10 @@ pub struct PruneRequest {
     pub keep_last: Option<usize>,
     /// Retains the versions that were added or pulled within this many milliseconds.
     pub unused_for_ms: Option<u64>,
+    /// Whether the builds of own images go with their tags, unless `keep_tags` of their route has one. Omitted from the JSON if false,
+    /// because older nodes reject the field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub untag: bool,
     /// Whether to remove the selected versions. `false` makes a dry run.
     pub remove: bool,
 }
@@ -42,7 +46,7 @@ pub struct PruneRow {
     pub reason: PruneReason,
     /// The branches and tags that point to the version.
     pub tags: Vec<String>,
-    /// The name of an adapter model that needs this version as its base.
+    /// The name of an adapter model that needs this version as its base, or of an index that lists it.
     pub needed_by: Option<String>,
     /// Whether the version is kept, that is, protected from eviction.
     pub kept: bool,
@@ -64,7 +68,7 @@ pub enum PruneReason {
     Tag,
     /// The version is protected from eviction because a lock file lists it.
     Lock,
-    /// A remaining adapter model uses the version as its base.
+    /// A remaining adapter model uses the version as its base, or a remaining index lists it.
     Needed,
     /// The version is retained because a remaining adapter model may use it as its base. The adapter's configuration is unreadable, so its
     /// base is unknown.
@@ -85,6 +89,8 @@ pub enum PruneReason {
     Pulled,
     /// The version was added, or a tag was moved to it, within the `unused_for_ms` period.
     Arrived,
+    /// With `untag`: the version has never had a tag, and is less than a day old, so its index may still come.
+    Young,
     /// Pulls were not tracked for the whole `unused_for_ms` period, so the version may have been used.
     UnknownPulls,
     /// The version is retained because a tag may point to it. The tags are unknown, because the package's index page is unreadable.

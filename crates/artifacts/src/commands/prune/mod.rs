@@ -3,6 +3,7 @@
 //! ```text
 //! survey (the facts) --> rules (a pure decision) --> the plan of a removal --> one change, which the ledger checks again
 //! ```
+mod builds;
 mod messages;
 mod rules;
 mod survey;
@@ -12,7 +13,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
-use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Removal, VersionVector};
+use straightway_ledger::{
+    Action, ChangeStamp, Command, Item, ItemId, Ledger, LedgerError, Removal, RepositoryId,
+    VersionVector,
+};
+use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, Family, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::probe::{InventoryError, PullCoverage};
@@ -21,15 +26,16 @@ use straightway_proxy::transfer::BundleOperator;
 use super::remove::{named_discard, note_of, with_discards};
 use crate::error::KeepError;
 use crate::hub::bases::{AdapterVersion, NeededBases, as_adapter, find_needed_bases};
-use crate::inventory::{Inventory, RemovalPlan};
+use crate::inventory::{Inventory, RecordRemoval, RemovalPlan};
 use crate::keep::Keeps;
-use crate::ledger::{Requester, SiteLedger};
+use crate::ledger::{Requester, SiteLedger, run_detached};
 use crate::proxy_slot::ProxySlot;
 use crate::search::{Finder, no_match_text};
 use crate::stored::Artifact;
 use crate::stored::reader::StoredReader;
+use builds::indexes_by_platform;
 use rules::PruneRules;
-use survey::PruneEvaluator;
+use survey::{PruneEvaluator, PruneScope};
 
 /// Maximum number of retries after a concurrent command has invalidated the prune plan.
 const MAX_RETRIES: usize = 2;
@@ -38,6 +44,7 @@ const MAX_RETRIES: usize = 2;
 struct PruneJob {
     request: PruneRequest,
     names: Vec<ArtifactName>,
+    scope: PruneScope,
     ledger: Arc<SiteLedger>,
     /// The ledger position when the command began. Retries reuse it, so versions that a concurrent command has changed since are not
     /// pruned.
@@ -104,15 +111,51 @@ impl Pruner {
             let has_models = names.iter().any(|name| name.kind.family() == Family::Hub);
             let adapters =
                 if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
-            let pruning = Arc::new(PruneJob { request, names, ledger, as_of, members, adapters });
-            for _ in 0..MAX_RETRIES {
-                match self.prune_once(&pruning, requester).await {
-                    Err(KeepError::Ledger(LedgerError::PruneConflict(_))) => {}
-                    outcome => return outcome,
-                }
-            }
-            self.prune_once(&pruning, requester).await
+            let scope = if request.untag { PruneScope::WithBuilds } else { PruneScope::Untagged };
+            let job = PruneJob { request, names, scope, ledger, as_of, members, adapters };
+            self.run(job, requester).await
         })
+    }
+
+    /// Does what `prune --untag --keep-last` would do, for the own versions of one image at one mirror.
+    pub(super) async fn retain(
+        &self,
+        repository: RepositoryId,
+        keep_last: usize,
+        requester: &Requester,
+    ) -> Result<PruneReport, KeepError> {
+        let name = ArtifactName {
+            kind: RecordKind::Docker.preset(),
+            repository: repository.name.to_string(),
+            version: None,
+            is_beginning: false,
+        };
+        let as_of = self.ledger.read().position().clone();
+        let job = PruneJob {
+            request: PruneRequest {
+                keep_last: Some(keep_last),
+                remove: true,
+                ..PruneRequest::default()
+            },
+            names: vec![name],
+            scope: PruneScope::BuildsOf(repository),
+            ledger: self.ledger.clone(),
+            as_of,
+            members: Vec::new(),
+            adapters: Vec::new(),
+        };
+        self.run(job, requester).await
+    }
+
+    async fn run(&self, job: PruneJob, requester: &Requester) -> Result<PruneReport, KeepError> {
+        let pruning = Arc::new(job);
+        for _ in 0..MAX_RETRIES {
+            match self.prune_once(&pruning, requester).await {
+                Err(KeepError::Ledger(LedgerError::PruneConflict(_))) => {}
+                outcome => return outcome,
+            }
+        }
+        self.prune_once(&pruning, requester).await
     }
 
     /// Parses a name argument of `prune`. The text is treated as a prefix only if no repository has exactly that name.
@@ -172,7 +215,11 @@ impl Pruner {
         });
         let ((mut plan, versions), missing_members) = planning.await?;
         let ledger = &pruning.ledger;
-        let items: Vec<_> = plan.artifacts.iter().filter_map(Artifact::item_id).collect();
+        let mut items: Vec<_> = plan.artifacts.iter().filter_map(Artifact::item_id).collect();
+        let untags = !matches!(pruning.scope, PruneScope::Untagged);
+        items.extend(parts_to_prune(&ledger.read(), &plan, &pruning.as_of, untags));
+        items.sort();
+        items.dedup();
         let freed_bytes = freed_bytes(&ledger.read(), &plan, &items);
         let should_remove = pruning.request.remove;
         if should_remove && !items.is_empty() {
@@ -197,7 +244,7 @@ impl Pruner {
                 ));
             }
             let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
-            ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
+            run_detached(commit(ledger.clone(), stamp, removal, untags)).await?;
             ledger.unnamed_blobs.add(deferred_blobs);
         }
         Ok(PruneReport { versions, freed_bytes, removed: should_remove, missing_members })
@@ -258,6 +305,7 @@ impl PruneJob {
                 last_pulls,
                 rules,
                 names: &names,
+                scope: &self.scope,
             };
             plan = inventory.plan_pruning(plan, &names, |artifacts| {
                 let mut pruned_revisions = HashSet::new();
@@ -270,6 +318,63 @@ impl PruneJob {
         }
         Ok((plan, rows))
     }
+}
+
+/// Commits `removal`. The ledger prunes no tagged version, so `untags` takes a change before it, which spares each tag that has moved since.
+async fn commit(
+    ledger: Arc<SiteLedger>,
+    stamp: ChangeStamp,
+    removal: Removal,
+    untags: bool,
+) -> Result<(), KeepError> {
+    let mut tags = Vec::new();
+    if untags {
+        let ledger = ledger.read();
+        for id in &removal.items {
+            let Some(repository) = id.repository() else { continue };
+            if ledger.obstacle_beside_tags(id, &removal.as_of).is_some() {
+                return Err(LedgerError::PruneConflict(id.to_string().into()).into());
+            }
+            if ledger.item(id).is_some_and(Item::is_own) {
+                tags.extend(ledger.tags_at(id).map(|tag| (repository.clone(), tag.clone())));
+            }
+        }
+    }
+    if !tags.is_empty() {
+        let untagging = Removal { tags, as_of: removal.as_of.clone(), ..Removal::default() };
+        let stamp = ChangeStamp { note: None, ..stamp.clone() };
+        ledger.commit(stamp, Action::Commit(None, Command::Remove(untagging))).await?;
+    }
+    ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await.map(drop)
+}
+
+/// The [parts](Artifact::parts) that go with the images of `plan`. A platform that was pushed again after its index waits for a new one.
+/// One that has had a tag was a version in its own right, and goes unlisted only if the command `untags`.
+fn parts_to_prune(
+    ledger: &Ledger,
+    plan: &RemovalPlan,
+    as_of: &VersionVector,
+    untags: bool,
+) -> Vec<ItemId> {
+    let unneeded: BTreeSet<_> = plan.records.iter().flat_map(RecordRemoval::items).collect();
+    let last_addition = |id: &ItemId| ledger.item(id).map(Item::last_addition);
+    let mut parts = Vec::new();
+    for image in &plan.artifacts {
+        let Some(image_id) = image.item_id() else { continue };
+        let platforms = indexes_by_platform(image.records.iter());
+        for digest in &image.parts {
+            let Some(id) = image_id.repository().map(|it| it.version(digest.as_str())) else {
+                continue;
+            };
+            let waits = platforms.contains_key(digest.as_str())
+                && last_addition(&id) > last_addition(&image_id);
+            let may_go = !waits && (untags || ledger.last_tagging(&id).is_none());
+            if may_go && unneeded.contains(&id) && ledger.prune_obstacle(&id, as_of).is_none() {
+                parts.push(id);
+            }
+        }
+    }
+    parts
 }
 
 fn freed_bytes(ledger: &Ledger, plan: &RemovalPlan, items: &[ItemId]) -> u64 {

@@ -23,6 +23,7 @@ pub(super) enum VersionPriority {
 
 /// The facts about one version from which the prune rules decide whether to remove it.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct VersionFacts {
     /// A reason to retain the version regardless of the rules, such as a tag that points to it.
     pub(super) retain_reason: Option<PruneReason>,
@@ -31,6 +32,8 @@ pub(super) struct VersionFacts {
     pub(super) uncertainty: Option<PruneReason>,
     pub(super) priority: VersionPriority,
     pub(super) is_complete: bool,
+    /// Whether it takes one of the places of `keep_last`. Otherwise it stays or goes like a version of its age.
+    pub(super) counts: bool,
     pub(super) is_own: bool,
     pub(super) is_highest: bool,
     /// The sequence number of the ledger change that added the version or last moved a tag to it.
@@ -120,7 +123,8 @@ impl PruneRules {
 /// versions of the same or a higher priority count. Incomplete versions count only if `priority` is `PartlyPulled`.
 fn competing_age_keys(priority: VersionPriority, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let competitors = versions.iter().filter(|version| {
-        version.priority >= priority
+        version.counts
+            && version.priority >= priority
             && (version.is_complete || priority == VersionPriority::PartlyPulled)
     });
     let mut age_keys: Vec<_> = competitors.map(|version| version.age_key(priority)).collect();
@@ -141,6 +145,7 @@ mod tests {
             uncertainty: None,
             priority: VersionPriority::Kept,
             is_complete: true,
+            counts: true,
             is_own: false,
             is_highest: false,
             change_number: number,
@@ -168,6 +173,8 @@ mod tests {
             (last(1), |all| all[0].time_ms = Some(99), [Old, Old, Newest]),
             (last(1), |all| all[1].change_number = 3, [Old, Newest, Newest]),
             (last(1), |all| all[2].is_complete = false, [Old, Newest, Newest]),
+            (last(1), |all| all[2].counts = false, [Old, Newest, Newest]),
+            (last(1), |all| all[1].counts = false, [Old, Old, Newest]),
             (last(1), |all| all[2].priority = VersionPriority::Pulled, [Old, Newest, Newest]),
             (last(1), |all| all[1].priority = VersionPriority::Pulled, [Old, Old, Newest]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(25), [Pulled, Old, Arrived]),

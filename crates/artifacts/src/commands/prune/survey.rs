@@ -8,7 +8,9 @@ use straightway_ledger::{
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ArtifactName, Family, PackageKind, ReleaseTable};
+use straightway_proxy::clock::now_ms;
 
+use super::builds::{BuildFacts, indexes_by_platform, subject_of};
 use super::messages::{PruneReason, PruneRow};
 use super::rules::{PruneRules, VersionFacts, VersionPriority};
 use crate::hub::bases::{BaseNeed, NeededBases};
@@ -27,6 +29,18 @@ pub(super) struct PruneEvaluator<'a> {
     pub(super) rules: PruneRules,
     /// What the request selects.
     pub(super) names: &'a [ArtifactName],
+    pub(super) scope: &'a PruneScope,
+}
+
+/// Which versions may go.
+#[derive(Debug)]
+pub(super) enum PruneScope {
+    /// Those without a tag.
+    Untagged,
+    /// Also the tagged builds of the own images that are named.
+    WithBuilds,
+    /// Only the own versions of this image, with or without tags.
+    BuildsOf(RepositoryId),
 }
 
 /// Maps each version to the tags that point to it.
@@ -40,7 +54,10 @@ impl PruneEvaluator<'_> {
             let version_tags = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
             tags.entry(revision_of(artifact).to_owned()).or_default().extend(version_tags);
         }
-        let versions = distinct_versions(artifacts);
+        let mut versions = distinct_versions(artifacts);
+        if let PruneScope::BuildsOf(repository) = self.scope {
+            versions.retain(|(id, image)| id.repository() == Some(repository) && image.is_own());
+        }
         let rows = self.evaluate_with(&versions, tags.clone(), None);
         // Pages are large, so read their tags only if a version would otherwise be removed.
         if !artifacts.iter().any(has_tags_in_page) || !rows.iter().any(|(_, row)| row.remove) {
@@ -87,11 +104,22 @@ impl PruneEvaluator<'_> {
         let ledger = self.ledger.read();
         add_ledger_tags(&ledger, repository, has_tags_in_page(first_artifact), &mut tags);
         let recency = ledger.recency(repository);
+        let builds = versions.iter().filter(|(_, artifact)| self.takes_as_build(artifact));
+        let indexes = indexes_by_platform(builds.flat_map(|(_, image)| image.records.iter()));
         let mut all_facts = Vec::new();
         for (index, (id, artifact)) in versions.iter().enumerate() {
             let mut facts = self.facts_of(&ledger, id, artifact, recency.get(id).copied());
-            if tags.get(revision_of(artifact)).is_some_and(|version_tags| !version_tags.is_empty())
-            {
+            let mut version_tags = tags.get(revision_of(artifact)).into_iter().flatten();
+            if self.takes_as_build(artifact) {
+                let build = BuildFacts {
+                    has_kept_tag: version_tags
+                        .any(|tag| self.inventory.keeps_tag(&artifact.route, tag)),
+                    last_tagging: ledger.last_tagging(id),
+                    is_platform: indexes.contains_key(revision_of(artifact)),
+                    is_referrer: subject_of(artifact).is_some(),
+                };
+                build.apply(&mut facts, now_ms());
+            } else if version_tags.next().is_some() {
                 facts.retain_reason = Some(PruneReason::Tag);
             }
             if is_package(artifact) {
@@ -106,17 +134,30 @@ impl PruneEvaluator<'_> {
             facts.uncertainty = facts.uncertainty.or(uncertainty);
             all_facts.push(facts);
         }
+        let reasons = self.rules.evaluate(&all_facts);
+        let staying = versions.iter().zip(&reasons).filter(|(_, it)| **it != PruneReason::Old);
+        let staying: HashSet<_> = staying.map(|((_, artifact), _)| revision_of(artifact)).collect();
         let mut rows = Vec::new();
-        for (((id, artifact), facts), reason) in
-            versions.iter().zip(&all_facts).zip(self.rules.evaluate(&all_facts))
+        for (((id, artifact), facts), &(mut reason)) in
+            versions.iter().zip(&all_facts).zip(&reasons)
         {
+            let mut needed_by = self.needed_bases.get(id).map(|(_, adapter)| adapter.clone());
+            let subject = if self.takes_as_build(artifact) { subject_of(artifact) } else { None };
+            let manifests = subject.into_iter().chain([revision_of(artifact)]);
+            let its_indexes = manifests.filter_map(|digest| indexes.get(digest)).flatten().copied();
+            if reason == PruneReason::Old
+                && let Some(image) = its_indexes.chain(subject).find(|it| staying.contains(it))
+            {
+                reason = PruneReason::Needed;
+                needed_by = Some(repository.version(image).to_string());
+            }
             let arrival = ledger.item(id).and_then(Item::arrival);
             let row = PruneRow {
                 name: artifact.versioned_name().to_string(),
                 remove: reason == PruneReason::Old,
                 reason,
                 tags: tags.remove(revision_of(artifact)).into_iter().flatten().collect(),
-                needed_by: self.needed_bases.get(id).map(|(_, adapter)| adapter.clone()),
+                needed_by,
                 kept: facts.priority == VersionPriority::Kept,
                 bytes: artifact.stored_bytes(),
                 arrived_ms: arrival.map(|moment| moment.time_ms).or(artifact.stored_ms),
@@ -126,6 +167,18 @@ impl PruneEvaluator<'_> {
         }
         rows.sort_by_key(|(_, row)| Reverse(row.arrived_ms));
         rows
+    }
+
+    /// Whether the rule for builds judges `artifact`, so that its tags may go with it.
+    fn takes_as_build(&self, artifact: &Artifact) -> bool {
+        !matches!(self.scope, PruneScope::Untagged)
+            && artifact.name.kind.family() == Family::Image
+            && artifact.is_own()
+            && self.is_named(artifact)
+    }
+
+    fn is_named(&self, artifact: &Artifact) -> bool {
+        self.names.iter().any(|name| !name.is_beginning && name.selects(&artifact.name.repository))
     }
 
     fn facts_of(
@@ -142,12 +195,16 @@ impl PruneEvaluator<'_> {
             None if artifact.is_complete() => VersionPriority::Pulled,
             _ => VersionPriority::PartlyPulled,
         };
-        let retain_reason =
-            ledger.prune_obstacle(id, self.as_of).map(|retain_reason| match retain_reason {
-                PruneObstacle::Tag => PruneReason::Tag,
-                PruneObstacle::Lock => PruneReason::Lock,
-                PruneObstacle::Command => PruneReason::Command,
-            });
+        let obstacle = if self.takes_as_build(artifact) {
+            ledger.obstacle_beside_tags(id, self.as_of)
+        } else {
+            ledger.prune_obstacle(id, self.as_of)
+        };
+        let retain_reason = obstacle.map(|retain_reason| match retain_reason {
+            PruneObstacle::Tag => PruneReason::Tag,
+            PruneObstacle::Lock => PruneReason::Lock,
+            PruneObstacle::Command => PruneReason::Command,
+        });
         let mut holds = item.into_iter().flat_map(Item::holds);
         let may_be_locked =
             is_package(artifact) && holds.any(|hold| hold.owner == HoldOwner::Unknown);
@@ -159,11 +216,8 @@ impl PruneEvaluator<'_> {
         let is_held_as_paths =
             priority != VersionPriority::Kept && artifact.files.iter().any(is_kept);
         let is_own = item.is_some_and(Item::is_own);
-        let is_named =
-            |name: &ArtifactName| !name.is_beginning && name.selects(&artifact.name.repository);
-        let is_spared = is_own
-            && artifact.name.kind.family() != Family::Hub
-            && !self.names.iter().any(is_named);
+        let is_spared =
+            is_own && artifact.name.kind.family() != Family::Hub && !self.is_named(artifact);
         let retain_reason = retain_reason.or(is_spared.then_some(PruneReason::Own));
         // An unreachable member matters only for versions that were merely pulled, because their tags exist only in the caches. The tags of
         // kept and imported versions are in the ledger.
@@ -179,6 +233,7 @@ impl PruneEvaluator<'_> {
             uncertainty,
             priority,
             is_complete: artifact.is_complete(),
+            counts: true,
             is_own,
             is_highest: false,
             change_number: moment.number,

@@ -42,9 +42,9 @@ use crate::scenario::{Command, HoldTime, Target};
 use crate::world::catalog::{Repository, Tag, Version};
 use crate::world::service::OPERATOR_LOGIN;
 
-static OPERATOR: LazyLock<BundleOperator> =
+pub(super) static OPERATOR: LazyLock<BundleOperator> =
     LazyLock::new(|| BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() });
-static REQUESTER: Requester =
+pub(super) static REQUESTER: Requester =
     Requester { token: None, client: Some(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7))) };
 
 /// What a command has told its operator.
@@ -128,8 +128,12 @@ impl Node {
             Command::Purge(version) => self.purge(self.prefix_of(version)).await.map(nothing_kept),
             Command::Prune(repository) => {
                 let names = vec![repository.name()];
-                let request =
-                    PruneRequest { names, keep_last: Some(1), unused_for_ms: None, remove: true };
+                let request = PruneRequest {
+                    names,
+                    keep_last: Some(1),
+                    remove: true,
+                    ..PruneRequest::default()
+                };
                 self.prune(request).await.map(|_| Vec::new())
             }
             Command::PurgeAll => self.purge(Purge::All).await.map(nothing_kept),

@@ -4,6 +4,7 @@ pub(crate) mod commands;
 mod history;
 mod http;
 pub(crate) mod machine;
+pub(crate) mod pushes;
 pub(crate) mod routes;
 pub(crate) mod start;
 mod tags;

@@ -170,6 +170,10 @@ impl MirrorSettings {
                 mirror.rules.get_or_insert_default().min_age = Some(min_age);
             }
             Setting::OwnNames => mirror.rules.get_or_insert_default().own = reserved,
+            Setting::Retention => {
+                mirror.retention.keep_last = Some(2);
+                mirror.retention.add_kept_tags("v*").expect("a pattern");
+            }
             Setting::AllowClients => {
                 route.allow_clients = Some(vec!["127.0.0.0/8".parse().expect("a network")]);
             }

@@ -441,7 +441,7 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
         Action::Prune(kind) => {
             let names = kind.map(Kind::name).into_iter().collect();
             let request =
-                PruneRequest { names, keep_last: Some(1), unused_for_ms: None, remove: true };
+                PruneRequest { names, keep_last: Some(1), remove: true, ..PruneRequest::default() };
             node.prune(request).await.map(drop)
         }
         Action::ExportKept => node.back_up(BTreeSet::new()).await.map(drop),

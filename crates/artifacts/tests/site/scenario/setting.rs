@@ -37,6 +37,8 @@ pub(crate) enum Setting {
     /// There is a mirror for each kind that is kept only by locks.
     LockMirrors,
     OwnNames,
+    /// `keep_last = 2` and `keep_tags = ["v*"]`.
+    Retention,
     /// Each mirror has a second route to its origin, which more clients may read.
     OpenRoutes,
     /// All versions of the package but its first, and the first own one.

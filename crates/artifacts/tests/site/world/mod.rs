@@ -1,4 +1,5 @@
 //! What surrounds a site: the published versions, the service that has them, and time.
+pub(crate) mod builds;
 pub(crate) mod catalog;
 mod hub_formats;
 pub(crate) mod key_collection;

@@ -3,4 +3,4 @@ mod moved_tag;
 mod recorded;
 
 pub(crate) use self::moved_tag::fetch_moved_tag;
-pub(crate) use self::recorded::RecordedImage;
+pub(crate) use self::recorded::{RecordedImage, answer_unlisted};

@@ -2,18 +2,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::header::CACHE_CONTROL;
-use http::{HeaderMap, Response};
+use http::{HeaderMap, Method, Response};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
 use straightway_mirrors::record::{RecordReason, StoredRecord};
+use straightway_mirrors::{Digest, UpstreamLocation};
 
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::mirror::entries::{ReadFailure, RecordReader, read_to_vec};
+use crate::mirror::entries::{NodePath, ReadFailure, RecordReader, read_to_vec};
 use crate::mirror::kept::{MUTABLE_CACHE_CONTROL, OwnResponder, RecordRole};
 use crate::mirror::lookup::ResourceLookup;
-use crate::mirror::responses::{grants_access, to_stale_response};
+use crate::mirror::responses::{ResponseDependencies, grants_access, to_stale_response};
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, SharedBodyId, parse_header};
 
 /// Maximum size of a cached tag list, referrers list or manifest that is read into memory.
@@ -88,11 +89,15 @@ impl RecordedImage<'_> {
         }
         let tag = versions.iter().find_map(|record| record.tags.get(reference));
         let name = format!("{endpoint}/{}", tag.map_or(reference, |tag| &tag.version));
-        let path = versions.iter().find_map(|record| {
+        let found = versions.iter().find_map(|record| {
             let file = record.artifact.chosen_files().find(|file| file.name == name)?;
-            Some(record.artifact.path_of(file))
+            Some((record.artifact.path_of(file), &file.digest))
         });
-        let Some(path) = path else { return Ok(None) };
+        let Some((path, digest)) = found else { return Ok(None) };
+        // A push sends only what `HEAD` does not find, and gives up at any other failure than 404.
+        if lookup.client_request.method == Method::HEAD && is_lost(records, &path, digest).await {
+            return Ok(None);
+        }
         let mut response =
             responder.stored_blob(&path, &lookup.mirror_request.located.place).await?;
         if tag.is_some() {
@@ -167,6 +172,30 @@ impl RecordedImage<'_> {
         };
         read_to_vec(list, MAX_LIST_BYTES).await.map(Some)
     }
+}
+
+/// Answers for what no record of an own image lists.
+pub(crate) fn answer_unlisted(
+    responder: &OwnResponder<'_>,
+    place: &UpstreamLocation,
+    message: &str,
+) -> ProxyResponse {
+    // Clients take a 404 for a registry without this API.
+    if place.path.rsplit('/').nth(1) == Some("referrers") {
+        let query = place.query.as_deref().unwrap_or_default();
+        return responder.respond(referrer_list(&[], Vec::new(), query));
+    }
+    let mut absence = responder.not_found(message);
+    // An upload adds a blob without a change of the records.
+    ResponseDependencies::prevent_reuse(&mut absence);
+    absence
+}
+
+async fn is_lost(records: &RecordReader<'_>, path: &str, digest: &Digest) -> bool {
+    let body = records.locate(path).map(|NodePath { located, .. }| {
+        located.blob_key(digest).unwrap_or_else(|| located.target.key.clone())
+    });
+    !records.may_read(path).await || records.source.are_stored(body.as_slice()).await == [false]
 }
 
 fn manifest_path(records: &RecordReader<'_>, reference: &str) -> String {

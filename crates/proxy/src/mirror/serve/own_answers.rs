@@ -6,10 +6,11 @@ use super::service::MirrorService;
 use crate::ProxyResponse;
 use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader, StepSource};
 use crate::mirror::hub::{OwnModel, read_query, requested_path};
-use crate::mirror::image::RecordedImage;
+use crate::mirror::image::{RecordedImage, answer_unlisted};
 use crate::mirror::kept::{NOT_FOUND_MESSAGE, OwnResponder, RecordRole, UNPUBLISHED_MESSAGE};
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::package::{PackagePages, RecordedPackage};
+use crate::mirror::responses::answer_without_origin;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, OWN_HEADER};
 use crate::route::MirrorRouting;
@@ -47,14 +48,22 @@ impl MirrorService {
             }
             let records = RecordReader::load(reader, &located.place).await;
             let Some(records) = responder.if_published(records).await? else {
-                return Ok(responder.not_found(UNPUBLISHED_MESSAGE));
+                return Ok(match preset.family() {
+                    Family::Image => {
+                        answer_unlisted(&responder, &located.place, UNPUBLISHED_MESSAGE)
+                    }
+                    _ => responder.not_found(UNPUBLISHED_MESSAGE),
+                });
             };
             let (mut lookup, _) =
                 ResourceLookup::new(&self.entries, client, preset, *located, source.clone());
             lookup.mirror_request.credentials = None;
             let role = RecordRole::Own(&responder);
             let answer = if preset.family() == Family::Image {
-                RecordedImage { lookup: &lookup, records: &records, role }.answer().await?
+                let place = &lookup.mirror_request.located.place;
+                let answer =
+                    RecordedImage { lookup: &lookup, records: &records, role }.answer().await?;
+                answer.or_else(|| Some(answer_unlisted(&responder, place, NOT_FOUND_MESSAGE)))
             } else {
                 RecordedPackage {
                     pages: PackagePages { lookup: &lookup, caches: &self.packages.pages },
@@ -66,6 +75,21 @@ impl MirrorService {
             };
             Ok(answer.unwrap_or_else(|| responder.not_found(NOT_FOUND_MESSAGE)))
         })
+    }
+
+    /// Implements [`Proxy::get_pushed_blob`](crate::Proxy::get_pushed_blob).
+    pub(crate) async fn serve_pushed_blob(&self, client: &ProxyRequest) -> MirrorResult {
+        if let Some(refusal) = answer_without_origin(client, false) {
+            return Ok(refusal);
+        }
+        let (Some(preset), MirrorRouting::Cached(located)) = (client.preset(), locate(client))
+        else {
+            return Err(OriginError::OwnName.into());
+        };
+        let reader = MirrorReader::at_origin(&self.entries, client, None, &StepSource::Cache);
+        let responder =
+            OwnResponder { reader, preset, own_names: &self.own_names, pulls: &self.pulls };
+        responder.stored_blob(responder.path(), &located.place).await
     }
 
     /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements

@@ -74,8 +74,8 @@ pub(in crate::admin) async fn answer(
     let authority = details.mirror.as_ref().and_then(|mirror| mirror.url.split('/').nth(2));
     let operator = BundleOperator {
         host: authority.unwrap_or_default().to_owned(),
-        route: None,
         token: member_token(node, headers),
+        ..BundleOperator::default()
     };
     let read_card = Box::pin(async {
         let _permit = CARD_PERMITS.acquire().await;

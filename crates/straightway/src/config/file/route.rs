@@ -59,6 +59,8 @@ const KEYS: &[(&str, ValueParser)] = &[
     ("min_age", rules::read_min_age),
     ("except", rules::read_except),
     ("own_names", rules::read_own_names),
+    ("keep_last", rules::read_keep_last),
+    ("keep_tags", rules::read_keep_tags),
     ("allow_clients", read_allow_clients),
     ("web", |route, value, found| {
         parse_into(&mut route.web, value, found, |text| parse_bool(text).map(Some));

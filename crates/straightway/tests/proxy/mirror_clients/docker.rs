@@ -86,6 +86,18 @@ fn skopeo_pulls_from_a_registry() {
 
 #[test]
 #[ignore = "a step of its own: cargo xtask test --clients"]
+fn ctr_pulls_what_skopeo_has_pushed() {
+    if are_there(&["ctr", "containerd", "skopeo"]) {
+        let site = Site::new();
+        let mirror = site.mirror("docker", "", vec![site.static_server()]);
+        mirror.add_to_route("own_names = ['acme/*']");
+        let client = [SKOPEO, &PUSH.replace("$SERVER", "$NODE"), CTR].concat();
+        assert_eq!(mirror.downloads("pipeline", &client), 0);
+    }
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
 fn ctr_pulls_from_a_registry() {
     if are_there(&["ctr", "containerd", "skopeo", "docker-registry"]) {
         start(&Site::new(), "").serves(CTR);

@@ -7,6 +7,7 @@ pub mod kinds;
 pub mod public_hub;
 pub mod publisher;
 pub mod pulls;
+pub mod pushes;
 mod quota;
 pub mod releases;
 pub mod s3;

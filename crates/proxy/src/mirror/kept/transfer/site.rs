@@ -26,6 +26,8 @@ pub struct BundleOperator {
     pub route: Option<String>,
     /// The user's `Authorization` header. Other members require it for private paths.
     pub token: Option<HeaderValue>,
+    /// The further addresses by which clients know the node, each as `HOST` or `HOST:PORT`. The name of an image may begin with one.
+    pub addresses: Vec<String>,
 }
 
 /// The mirror that an import writes to, or an export reads from.

@@ -2,8 +2,10 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use straightway_mirrors::{ReleaseRules, parse_time};
-use straightway_proxy::route::{AgeLimit, DenyList, MinAge, NamePattern, NameRules, rule_warnings};
+use straightway_mirrors::{Family, ReleaseRules, parse_time};
+use straightway_proxy::route::{
+    AgeLimit, DenyList, MinAge, NamePattern, NameRules, Retention, rule_warnings,
+};
 use toml::de::{DeTable, DeValue};
 
 use super::{Value, parse_into, read_strings};
@@ -67,6 +69,49 @@ pub(super) fn read_own_names(
         found.add_error(&value.span(), message);
     }
     edit_rules(route, |rules| rules.own = patterns);
+}
+
+pub(super) fn read_keep_last(
+    route: &mut RouteSettings,
+    value: &Value<'_>,
+    found: &mut ConfigFindings<'_>,
+) {
+    let Some(retention) = retention_of(route, "keep_last", value, found) else { return };
+    parse_into(&mut retention.keep_last, value, found, |text| match text.parse() {
+        Ok(count @ 1..) => Ok(Some(count)),
+        _ => Err(format!(
+            "{text:?} is no number of builds; write 1 or more, or leave keep_last out to keep all"
+        )),
+    });
+}
+
+pub(super) fn read_keep_tags(
+    route: &mut RouteSettings,
+    value: &Value<'_>,
+    found: &mut ConfigFindings<'_>,
+) {
+    let Some(retention) = retention_of(route, "keep_tags", value, found) else { return };
+    for (entry, span) in read_strings(value, found) {
+        if let Err(message) = retention.add_kept_tags(entry.trim()) {
+            found.add_error(&span, message);
+        }
+    }
+}
+
+fn retention_of<'a>(
+    route: &'a mut RouteSettings,
+    key: &str,
+    value: &Value<'_>,
+    found: &mut ConfigFindings<'_>,
+) -> Option<&'a mut Retention> {
+    let mirror = route.mirror.as_mut().filter(|mirror| mirror.preset.family() == Family::Image);
+    if mirror.is_none() {
+        let message = format!(
+            "{key} is for pushed images, and needs mirror = \"docker\"; for other versions, run straightway prune"
+        );
+        found.add_error(&value.span(), message);
+    }
+    mirror.map(|mirror| &mut mirror.retention)
 }
 
 pub(super) fn read_deny_file(

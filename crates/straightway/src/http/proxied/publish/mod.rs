@@ -1,7 +1,6 @@
 //! Uploads of packages at a route with own names: publishes those of reserved names, and decides which others go on to the service.
 mod answer;
 mod rights;
-mod spool;
 mod store;
 
 use std::collections::BTreeSet;
@@ -22,9 +21,9 @@ use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::{Proxy, Route, UploadedNames};
 
 use self::rights::UploadRights;
-use self::spool::{Spool, SpoolWriter, SpooledRange};
 use super::reply::respond;
 use super::request::build_request;
+use super::spool::{self, Spool, SpoolWriter, SpooledRange};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
@@ -124,7 +123,8 @@ async fn receive(
         PackageWrite::Upload(name) => rights.check_name(name)?,
         PackageWrite::Form => rights.check_any()?,
     }
-    let spool = Spool::admit(exchange.node(), &body, rights.may_publish()).await?;
+    let limits = if rights.may_publish() { &spool::PUBLISHERS } else { &spool::OTHERS };
+    let spool = Spool::admit(exchange.node(), &body, limits).await?;
     let content_type = content_type(parts).to_owned();
     let read = move |body: &mut dyn BufRead, spool: SpoolWriter| {
         read_upload(uploads, write.name(), &content_type, &rights, body, spool)

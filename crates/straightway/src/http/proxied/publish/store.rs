@@ -4,24 +4,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::StatusCode;
-use http::header::AUTHORIZATION;
 use http::request::Parts;
 use straightway_artifacts::KeepError;
 use straightway_artifacts::commands::{ImportPurpose, ImportRequest, ImportRights};
 use straightway_mirrors::bundle::{END_OF_ARCHIVE, EntryName, ImportMode, padding};
 use straightway_mirrors::package::bundle_of_packages;
 use straightway_mirrors::record::ArtifactRecord;
-use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
+use straightway_proxy::transfer::{TransferError, TransferStream};
 use straightway_proxy::{Proxy, Route};
-use tokio::task::JoinSet;
 
-use super::spool::SpooledRange;
 use crate::auth::GuardedAction;
 use crate::http::authorize::{authorize, requester};
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
-use crate::http::route_choice::host_of;
-use crate::transfer_threads;
+use crate::http::proxied::importing::{on_transfer_thread, operator_for};
+use crate::http::proxied::spool::SpooledRange;
 
 /// Publishes `package` at `route`. If the future is dropped, that happens completely or not at all.
 pub(super) async fn publish(
@@ -36,14 +33,8 @@ pub(super) async fn publish(
     let proxy = proxy.clone();
     let headers = parts.headers.clone();
     let requester = requester(&node, &headers, exchange.client_ip());
-    // Naming the route makes the import fail if another one would serve the file too, which matters only if their readers may differ.
-    let may_be_restricted = node.tokens.has_mixed_rights("/") || node.client_lists.is_configured();
     package.mirror = Some(route.settings.path.clone());
-    let operator = BundleOperator {
-        host: host_of(&parts.uri, &headers).to_owned(),
-        route: may_be_restricted.then(|| route.name().to_string()),
-        token: headers.get(AUTHORIZATION).filter(|_| node.tokens.has_private_paths()).cloned(),
-    };
+    let operator = operator_for(&node, route, parts);
     let import = async move {
         let name = package.name();
         let may_write = |path: &str| authorize(&node, &headers, GuardedAction::Write(path)).is_ok();
@@ -65,12 +56,7 @@ pub(super) async fn publish(
         }
         outcome.map(drop).map_err(problem_of)
     };
-    let threads = transfer_threads::handle()
-        .map_err(|error| Problem::busy(format!("the node cannot start threads: {error}")))?;
-    let mut task = JoinSet::new();
-    task.spawn_on(import, &threads);
-    let outcome = task.join_next().await.and_then(Result::ok);
-    outcome.ok_or_else(|| Problem::busy("the upload was interrupted; send it again"))?
+    on_transfer_thread(import).await?
 }
 
 fn bundle_of(

@@ -26,16 +26,20 @@ use crate::state::NodeState;
 use crate::state::disk_space::{DiskSpace, SPOOL_RESERVE_BYTES};
 
 /// The limits for clients that may publish. Each upload takes a thread while it is read.
-static PUBLISHERS: SpoolLimits =
+pub(super) static PUBLISHERS: SpoolLimits =
     SpoolLimits { permits: Semaphore::const_new(4), max_bytes: 8 << 30 };
 /// The limits for clients that only have a login for the service, which the node cannot check.
-static OTHERS: SpoolLimits = SpoolLimits { permits: Semaphore::const_new(2), max_bytes: 1 << 30 };
+pub(super) static OTHERS: SpoolLimits =
+    SpoolLimits { permits: Semaphore::const_new(2), max_bytes: 1 << 30 };
+/// The limits for the blobs of pushes. Docker sends five at once, and only the room limits their length.
+pub(super) static PUSHES: SpoolLimits =
+    SpoolLimits { permits: Semaphore::const_new(32), max_bytes: u64::MAX };
 /// How long an upload waits for its turn. Clients repeat a refused one at once, or not at all.
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
 const CHUNK_BYTES: usize = 512 << 10;
-const MAX_QUEUED_CHUNKS: usize = 4;
+pub(super) const MAX_QUEUED_CHUNKS: usize = 4;
 
-struct SpoolLimits {
+pub(super) struct SpoolLimits {
     permits: Semaphore,
     max_bytes: u64,
 }
@@ -65,9 +69,9 @@ impl Spool {
     pub(super) async fn admit(
         node: &NodeState,
         body: &RequestBody,
-        may_publish: bool,
+        limits: &'static SpoolLimits,
     ) -> Result<Self, Problem> {
-        let SpoolLimits { permits, max_bytes } = if may_publish { &PUBLISHERS } else { &OTHERS };
+        let SpoolLimits { permits, max_bytes } = limits;
         let max_bytes = *max_bytes;
         let announced_bytes = body.size_hint().lower();
         let folder = node.storage.data_dir().to_owned();
@@ -84,7 +88,7 @@ impl Spool {
     pub(super) async fn fill<T: Send + 'static>(
         self,
         exchange: &Exchange,
-        body: RequestBody,
+        mut body: RequestBody,
         read: impl FnOnce(&mut dyn BufRead, SpoolWriter) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let Self { folder, max_bytes, permit } = self;
@@ -96,7 +100,7 @@ impl Spool {
             let writer = SpoolWriter(BufWriter::with_capacity(CHUNK_BYTES, empty));
             read(&mut ChunkReader { chunks, chunk: Bytes::new() }, writer)
         });
-        receive(exchange, body, max_bytes, sender).await?;
+        receive(exchange, &mut body, max_bytes, sender).await?;
         reader.await.map_err(|_| Problem::busy("the node is stopping; upload it again"))?
     }
 }
@@ -125,19 +129,24 @@ impl SpooledRange {
     }
 
     pub(super) fn into_chunks(self) -> BoxStream<'static, io::Result<Bytes>> {
-        let chunks = stream::try_unfold(Self { position: 0, ..self }, |mut rest| async {
-            let read_chunk = move || {
+        let (sender, mut chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        // One thread makes all chunks, because the allocator retains the freed ones for each thread.
+        let read_all = move || {
+            let mut rest = Self { position: 0, ..self };
+            while rest.position < rest.len() {
                 let mut chunk = vec![0; CHUNK_BYTES];
-                let len = rest.read(&mut chunk)?;
-                chunk.truncate(len);
-                Ok((len > 0).then(|| (chunk.into(), rest)))
-            };
-            spawn_blocking(read_chunk).await?
-        });
-        chunks.boxed()
+                let outcome = rest.read(&mut chunk).map(|len| Bytes::from(chunk).slice(..len));
+                let has_failed = outcome.is_err();
+                if sender.blocking_send(outcome).is_err() || has_failed {
+                    break;
+                }
+            }
+        };
+        spawn_blocking(read_all);
+        stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed()
     }
 
-    fn len(&self) -> u64 {
+    pub(super) fn len(&self) -> u64 {
         self.range.end - self.range.start
     }
 }
@@ -182,9 +191,9 @@ impl Write for SpooledRange {
 }
 
 /// Sends the chunks of `body`, until it ends or the receiver has read enough. The timeout for stalled uploads applies.
-async fn receive(
+pub(super) async fn receive(
     exchange: &Exchange,
-    mut body: RequestBody,
+    body: &mut RequestBody,
     max_bytes: u64,
     sender: mpsc::Sender<Bytes>,
 ) -> Result<(), Problem> {
