@@ -4,8 +4,6 @@ bench/README.md has the method.
 """
 
 import os
-import signal
-import sys
 
 import network
 import programs
@@ -33,10 +31,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        main()
-    except rig.Failure as error:
-        sys.exit(f"error: {error}")
-    except KeyboardInterrupt:
-        sys.exit("interrupted")
+    rig.run_main(main)

@@ -25,10 +25,9 @@ class Options:
 
 def parse() -> Options:
     parser = argparse.ArgumentParser(prog="cargo xtask bench installs", allow_abbrev=False)
-    binary = os.environ.get("STRAIGHTWAY", TOP / "target/release/straightway")
     add = parser.add_argument
     add("parts", nargs="*", default=list(PARTS), metavar="PART", help=", ".join(PARTS))
-    add("--binary", type=Path, default=binary, metavar="PATH", help="a ready build of the node")
+    add_binary(parser)
     add("--servers", type=lambda text: text.split(","), default=list(SERVERS), help=",".join(SERVERS))
     add("--rounds", type=positive, default=3, metavar="N", help="take the medians of N rounds (3)")
     add(
@@ -50,10 +49,18 @@ def parse() -> Options:
             parser.error("--docs replaces all figures of the manual, so it takes no parts and no --servers")
     if options.docs and options.route:
         parser.error("the manual's figures are of the default settings, so --docs takes no --route")
-    options.binary = options.binary.resolve()
-    if not options.binary.is_file():
-        parser.error(f"{options.binary} is missing; name a build of the node with --binary")
     return options
+
+
+def add_binary(parser: argparse.ArgumentParser) -> None:
+    def existing(text: str) -> Path:
+        path = Path(text).resolve()
+        if not path.is_file():
+            raise argparse.ArgumentTypeError(f"{path} is missing; name a build of the node")
+        return path
+
+    default = os.environ.get("STRAIGHTWAY", str(TOP / "target/release/straightway"))
+    parser.add_argument("--binary", type=existing, default=default, metavar="PATH", help="a ready build of the node")
 
 
 def positive(text: str) -> int:

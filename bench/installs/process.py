@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import struct
@@ -71,6 +72,14 @@ class Process:
 
     def cpu_seconds(self) -> float:
         return tree_seconds(self.child.pid) if self.child else 0
+
+    def anonymous_bytes(self) -> int:
+        """The resident memory of the first process, without the pages of files."""
+        status = Path(f"/proc/{self.child.pid}/status").read_text() if self.child else ""
+        found = re.search(r"RssAnon:\s*(\d+)", status)
+        if not found:
+            raise Failure(f"{self.folder.name} has ended:\n{self.log.read_text()[-1500:]}")
+        return int(found[1]) << 10
 
     def close(self) -> None:
         if self.child:

@@ -3,8 +3,10 @@
 import contextlib
 import fcntl
 import shutil
+import signal
 import subprocess
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
@@ -33,6 +35,17 @@ TRUST = dict.fromkeys(["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "npm_config_cafile
 
 class Failure(Exception):
     """An error whose message needs no traceback."""
+
+
+def run_main(main: Callable[[], None]) -> None:
+    """Runs a benchmark. SIGTERM acts like Ctrl-C, so that servers and files are removed."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        main()
+    except Failure as error:
+        sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit("interrupted")
 
 
 def run(*command: str | Path, cwd: Path = TOP, env: Mapping[str, str] | None = None) -> bytes:

@@ -84,16 +84,20 @@ def olah(process: Process, _setup: Setup) -> str:
 
 
 def distribution(process: Process, _setup: Setup) -> str:
+    http = {"addr": address(MIRROR), "tls": {"certificate": str(CERTIFICATE), "key": str(KEY)}}
+    start_distribution(process, http=http, proxy={"remoteurl": ORIGIN})
+    return MIRROR
+
+
+def start_distribution(process: Process, **sections: object) -> None:
     storage = {"filesystem": {"rootdirectory": f"{process.folder}/data"}, "cache": {"blobdescriptor": "inmemory"}}
     settings = {
         "version": "0.1",
         "log": {"level": "warn", "accesslog": {"disabled": True}},
-        "http": {"addr": address(MIRROR), "tls": {"certificate": str(CERTIFICATE), "key": str(KEY)}},
         "storage": storage,
-        "proxy": {"remoteurl": ORIGIN},
+        **sections,
     }
     process.start("docker-registry", "serve", process.write("settings.yaml", json.dumps(settings)))
-    return MIRROR
 
 
 SERVERS = {

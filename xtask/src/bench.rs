@@ -14,6 +14,8 @@ pub(crate) enum Benchmark {
     Node,
     /// Installs with npm, pnpm, uv, pip, hf and skopeo, beside nginx, Verdaccio, proxpi, olah and the Distribution registry; as root
     Installs,
+    /// The CPU time, throughput and memory of pushing a large layer, beside the Distribution registry
+    Pushes,
     /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root
     Cold,
     /// The cost of a GiB in warm, verify, export, import and PUT, beside openssl, tar and cat
@@ -52,11 +54,8 @@ impl Benchmark {
     /// The command that runs the benchmark of this name, and builds no other one.
     fn command(self, name: &str) -> Command {
         let manifest = match self {
-            Self::Installs => {
-                let mut python = Command::new("python3");
-                python.args(["-B", "bench/installs/main.py"]);
-                return python;
-            }
+            Self::Installs => return python("bench/installs/main.py"),
+            Self::Pushes => return python("bench/installs/pushes.py"),
             Self::Node
             | Self::Cold
             | Self::Commands
@@ -87,6 +86,7 @@ impl Benchmark {
             self,
             Self::Node
                 | Self::Installs
+                | Self::Pushes
                 | Self::Cold
                 | Self::Commands
                 | Self::Keys
@@ -130,6 +130,12 @@ fn run_one(benchmark: Benchmark, arguments: &[String]) -> bool {
             .env("MALLOC_CONF", "")
             .env("BENCH_JS", RIVALS),
     )
+}
+
+fn python(script: &str) -> Command {
+    let mut command = Command::new("python3");
+    command.args(["-B", script]);
+    command
 }
 
 fn succeeds(command: &mut Command) -> bool {
