@@ -7,6 +7,12 @@ use crate::cargo;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Benchmark {
+    /// The headline figure of each of the five libraries, beside that of its design
+    Libraries,
+    /// The simplest calls of the codec, wire and packet, beside JSON, prost and smoltcp
+    Everyday,
+    /// JSON into a pooled buffer, beside a Vec with mimalloc
+    Writes,
     /// Lookups, beside foyer and cacache
     Lookup,
     /// The node's whole workloads, hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
@@ -64,6 +70,7 @@ impl Benchmark {
             | Self::Mirror
             | Self::Weights
             | Self::Scrub => "bench/servers/Cargo.toml",
+            Self::Libraries | Self::Everyday | Self::Writes => "bench/libraries/Cargo.toml",
             Self::Lookup => "bench/cache/Cargo.toml",
             Self::Pool => "bench/buffer/Cargo.toml",
             Self::Packet | Self::Udp => "bench/packet/Cargo.toml",

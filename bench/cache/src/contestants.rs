@@ -101,6 +101,20 @@ impl OpenCache {
         }
     }
 
+    /// Stores without waiting for the disk, if the contestant can.
+    pub async fn queue(&self, key: &str, body: Bytes) {
+        match self {
+            Self::FoyerDisk(cache) => drop(cache.insert(key.to_owned(), body)),
+            _ => self.store(key, body).await,
+        }
+    }
+
+    pub async fn wait_for_queue(&self) {
+        if let Self::FoyerDisk(cache) = self {
+            cache.storage().wait().await;
+        }
+    }
+
     pub async fn look_up(
         &self,
         key: &str,

@@ -37,6 +37,9 @@ enum Case {
     ColdRead,
     Store,
     StoreByTasks,
+    /// Stores as a cache is usually given them, so foyer is awaited only at the end.
+    Queue,
+    QueueByTasks,
 }
 
 impl Case {
@@ -51,6 +54,8 @@ impl Case {
             Self::ColdRead => "cold, read",
             Self::Store => "store",
             Self::StoreByTasks => "store, 16 tasks",
+            Self::Queue => "store, one wait",
+            Self::QueueByTasks => "store, one wait, 16 tasks",
         }
     }
 }
@@ -124,7 +129,7 @@ async fn measure_stores(objects: &Objects, samples: &mut Samples) {
         for (number, contestant) in
             turns(round).filter(|(_, contestant)| *contestant != CacheKind::Regular)
         {
-            for case in [Case::Store, Case::StoreByTasks] {
+            for case in [Case::Store, Case::StoreByTasks, Case::Queue, Case::QueueByTasks] {
                 let scratch = bench_servers::folder(1 << 30);
                 let cache = contestant.open(scratch.path()).await;
                 samples
@@ -172,7 +177,11 @@ fn turns(round: usize) -> impl Iterator<Item = (usize, CacheKind)> {
 /// One pass over all objects, in microseconds for each.
 async fn time(case: Case, cache: &OpenCache, objects: &Objects, round: usize) -> f64 {
     let order = shuffled(objects.len(), round);
-    let tasks = if matches!(case, Case::ReadByTasks | Case::StoreByTasks) { TASKS } else { 1 };
+    let tasks = if matches!(case, Case::ReadByTasks | Case::StoreByTasks | Case::QueueByTasks) {
+        TASKS
+    } else {
+        1
+    };
     let mut socket = if case == Case::Sent { Some(connect().await) } else { None };
     let mut running = JoinSet::new();
     let started = Instant::now();
@@ -204,7 +213,11 @@ async fn pass(
             }
             Case::Sent => cache.send(key, socket.as_mut().expect("connected")).await,
             Case::Store | Case::StoreByTasks => cache.store(key, body.clone()).await,
+            Case::Queue | Case::QueueByTasks => cache.queue(key, body.clone()).await,
         }
+    }
+    if matches!(case, Case::Queue | Case::QueueByTasks) {
+        cache.wait_for_queue().await;
     }
     (begun, Instant::now())
 }
