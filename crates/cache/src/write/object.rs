@@ -88,6 +88,7 @@ pub struct ObjectWriter {
     /// Reports write progress to readers that stream the body while it is written. `None` until [`Self::follow`] is called.
     reporter: Option<ProgressReporter>,
     shares_writes: bool,
+    bypasses_memory: bool,
 }
 
 /// Allocates body buffers that the cache can write to disk, and retain in RAM, without copying them.
@@ -137,6 +138,7 @@ impl ObjectWriter {
             part_writer: None,
             reporter: None,
             shares_writes: false,
+            bypasses_memory: false,
         })
     }
 
@@ -168,6 +170,12 @@ impl ObjectWriter {
     /// [`RawDiskCache::hurry`]: crate::RawDiskCache::hurry
     pub fn share_writes(&mut self) {
         self.shares_writes = true;
+    }
+
+    /// Makes [`Self::write`] leave no copy of the body in the [memory for large bodies](crate::RawDiskCache::set_memory).
+    #[doc(hidden)]
+    pub fn bypass_memory(&mut self) {
+        self.bypasses_memory = true;
     }
 
     /// Makes a store or removal of the key cancel this upload, if it has happened since the writer was created.
@@ -343,7 +351,11 @@ impl ObjectWriter {
             return Ok(long_buffer);
         }
         let remaining = self.announced_len.map(|len| len - self.written_bytes);
-        Ok(self.writes.disk.body_buffer(self.written_bytes, remaining)?)
+        let disk = &self.writes.disk;
+        if self.bypasses_memory {
+            return Ok(disk.long_buffer(remaining.unwrap_or(0))?.map(BodyBuffer::from));
+        }
+        Ok(disk.body_buffer(self.written_bytes, remaining)?)
     }
 
     /// Copies a prefix of `bytes` into the buffer `long_buffer`, stopping at the next 64 KiB chunk boundary. Returns the number of bytes

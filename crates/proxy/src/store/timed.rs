@@ -24,6 +24,8 @@ pub(super) struct TimedCache {
     pub(super) counts_lookups: bool,
     /// Replaces [`DISK_TIMEOUT`] for opening and writing an object.
     pub(super) object_timeout: Duration,
+    /// Whether written bodies stay out of the memory for large bodies.
+    pub(super) bypasses_memory: bool,
 }
 
 /// These methods wrap the corresponding methods of [`Disks`] and [`RawDiskCache`].
@@ -34,6 +36,7 @@ impl TimedCache {
             cache,
             counts_lookups: true,
             object_timeout: DISK_TIMEOUT,
+            bypasses_memory: false,
         }
     }
 
@@ -73,7 +76,11 @@ impl TimedCache {
     ) -> Result<TimedWriter, CacheError> {
         // Pass no size limit, because the proxy enforces each route's limit itself.
         let begin = || self.cache.writer_up_to(u64::MAX, key, len, options);
-        TimedWriter::begin(&self.watch, self.object_timeout, begin).await
+        let mut timed = TimedWriter::begin(&self.watch, self.object_timeout, begin).await?;
+        if self.bypasses_memory {
+            timed.writer.bypass_memory();
+        }
+        Ok(timed)
     }
 
     pub(super) async fn renew(

@@ -145,3 +145,19 @@ fn a_referrer_is_listed_before_and_after_its_subject() {
     assert_eq!(client.ask("DELETE", "manifests/1").status, 202);
     assert_eq!(referrers(), Some(0));
 }
+
+#[test]
+fn a_pushed_layer_takes_no_memory_until_it_is_pulled() {
+    let registry = registry();
+    let site = Site::connected(&format!("memory = '64MiB'\n{}", route(&registry, "")));
+    let client = pipeline(&site);
+    let resident = || site.node.stats()["memory"]["resident"].as_u64().unwrap();
+    let [whole, chunk] = [1, 2].map(|seed| random_bytes(seed, 12 << 20));
+    client.push("1", &whole);
+    let upload = location(&client.send("PATCH", &client.begin(), &[], &chunk), 202);
+    location(&client.ask("PUT", &format!("{upload}?digest={}", digest(&chunk))), 201);
+    assert_eq!(resident(), 0);
+    assert!(client.pull("1") == Ok(whole));
+    assert!(client.ask("GET", &format!("blobs/{}", digest(&chunk))).body == chunk);
+    assert!(resident() > 0);
+}
