@@ -11,8 +11,8 @@ use super::store::{BundleStore, UnfinishedKeys};
 pub(crate) enum FileBytes<'a> {
     /// They must be checked against the file's digest, even if that is stored.
     Unverified(TransferStream<'a>),
-    /// The node has computed their digest, and this BLAKE3 with it.
-    Hashed(TransferStream<'a>, blake3::Hash),
+    /// The node has computed their digest, and their source notices any damage since.
+    Hashed(TransferStream<'a>),
     /// The body is stored, and only lacks this name.
     Stored,
 }
@@ -50,8 +50,8 @@ impl FileImport {
             FileBytes::Unverified(bytes) => {
                 self.store.store_blob(blob, bytes, unfinished_keys).await?;
             }
-            FileBytes::Hashed(bytes, hash) => {
-                self.store.store_hashed(blob, (bytes, hash), unfinished_keys).await?;
+            FileBytes::Hashed(bytes) => {
+                self.store.store_hashed(blob, bytes, unfinished_keys).await?;
             }
             FileBytes::Stored => {}
         }

@@ -44,6 +44,16 @@ pub(super) struct BundleStore {
     pub(super) keys_with_credentials: HashSet<String>,
 }
 
+/// How this node finds out whether the bytes of a blob have its digest.
+#[derive(Clone, Copy)]
+enum Check {
+    Digest,
+    /// By the BLAKE3 in a seal.
+    Seal(blake3::Hash),
+    /// It has done so before.
+    None,
+}
+
 /// The cache keys of the bodies that an import is currently writing. Used to remove the partial bodies if the import is aborted.
 pub(crate) type UnfinishedKeys = Mutex<BTreeSet<String>>;
 
@@ -148,7 +158,8 @@ impl BundleStore {
                     if self.trusts_sender { source.sealed_hash(&blob).await } else { None };
                 let bytes =
                     self.conflicts.guard(&self.access, artifacts, &blob, source.open(&blob).await?);
-                self.write_copies(&blob, rest, bytes, sealed_hash, unfinished_keys).await
+                let check = sealed_hash.map_or(Check::Digest, Check::Seal);
+                self.write_copies(&blob, rest, bytes, check, unfinished_keys).await
             }
             .boxed()
         };
@@ -183,19 +194,19 @@ impl BundleStore {
         unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let rest = self.skip_intact(self.destinations(blob)).await?;
-        self.write_copies(blob, rest, bytes, None, unfinished_keys).await
+        self.write_copies(blob, rest, bytes, Check::Digest, unfinished_keys).await
     }
 
-    /// As [`Self::store_blob`], for bytes whose digest the node has computed together with their BLAKE3.
+    /// As [`Self::store_blob`], for bytes whose digest the node has computed already.
     pub(super) async fn store_hashed(
         &self,
         blob: &BundleBlob,
-        (bytes, hash): (TransferStream<'_>, blake3::Hash),
+        bytes: TransferStream<'_>,
         unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         match self.skip_intact(self.destinations(blob)).await? {
             [] => Ok(()),
-            rest => self.write_copies(blob, rest, bytes, Some(hash), unfinished_keys).await,
+            rest => self.write_copies(blob, rest, bytes, Check::None, unfinished_keys).await,
         }
     }
 
@@ -206,7 +217,7 @@ impl BundleStore {
         blob: &BundleBlob,
         mut destinations: &[ImportDestination],
         bytes: TransferStream<'_>,
-        sealed_hash: Option<blake3::Hash>,
+        check: Check,
         unfinished_keys: &UnfinishedKeys,
     ) -> Result<(), TransferError> {
         let blob_digest = blob.digest().ok_or(BundleError::Truncated)?;
@@ -227,14 +238,16 @@ impl BundleStore {
             };
             let mut digests = vec![blob_digest.clone()];
             add_digests(&mut digests, digest, &request);
-            // Another member cannot use the seal, and needs the digest to find damage on the way.
+            // Another member needs the digest to find damage on the way.
             let is_local = self.holders.checks_digests_locally(&request, blob.len);
-            let bytes = match sealed_hash.filter(|_| is_local) {
-                Some(hash) => {
-                    digests.retain(|digest| *digest != blob_digest);
+            if is_local && !matches!(check, Check::Digest) {
+                digests.retain(|digest| *digest != blob_digest);
+            }
+            let bytes = match check {
+                Check::Seal(hash) if is_local => {
                     seal::checked(bytes, blob.len, hash, &destination.path)
                 }
-                None => bytes,
+                _ => bytes,
             };
             let mut headers = self.headers(destination, &request, digest, blob.len);
             if !digest.is_verifiable() {

@@ -55,7 +55,7 @@ pub use kept_names::KeptNames;
 pub use own::{ImportRights, OwnNames};
 pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow, Pruner};
 pub use purge::Purger;
-pub use push::{BlobHashes, Manifests, PushTarget, PushedBytes, PushedManifest, Pusher, Uploads};
+pub use push::{Manifests, PushTarget, PushedBytes, PushedManifest, Pusher, Uploads};
 pub(crate) use records::RecordWriter;
 pub use remove::{ArtifactRemoval, Remover};
 pub use tag::{TagReport, TagRequest, Tagger};

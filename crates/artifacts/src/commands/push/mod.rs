@@ -16,7 +16,7 @@ pub use self::manifests::{Manifests, PushedManifest};
 use self::retention::Retainer;
 use self::target::BlobAccess;
 pub use self::target::PushTarget;
-pub use self::uploads::{BlobHashes, PushedBytes, Uploads};
+pub use self::uploads::{PushedBytes, Uploads};
 use super::commit::KeepCommitter;
 use super::prune::Pruner;
 use super::remove::Remover;

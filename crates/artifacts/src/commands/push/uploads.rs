@@ -15,7 +15,7 @@ use straightway_proxy::transfer::{
 };
 
 use super::target::{PushTarget, blob_file};
-use crate::bundle::{Blake3, FileBytes};
+use crate::bundle::FileBytes;
 use crate::error::KeepError;
 
 /// A note has a digest and a length.
@@ -27,15 +27,6 @@ pub struct PushedBytes<'a> {
     pub len: u64,
     /// Its content.
     pub stream: TransferStream<'a>,
-}
-
-/// The hashes that the node has computed of a body as it arrived.
-#[derive(Debug, Clone)]
-pub struct BlobHashes {
-    /// Its SHA-256.
-    pub digest: Digest,
-    /// Its BLAKE3, by which it is checked when it is read again.
-    pub blake3: Blake3,
 }
 
 /// The uploads to one repository. All methods are cancel-safe.
@@ -59,27 +50,30 @@ impl Uploads<'_> {
 
     /// Stores the next chunk of a [current](Self::current) upload. Returns the upload with it.
     ///
+    /// The caller has computed the chunk's SHA-256 `digest`, which is not checked. Its stream must fail rather than end with other bytes.
+    ///
     /// # Errors
     /// The chunk cannot be kept, or is one too many.
     pub async fn append(
         self,
         upload: Upload,
         PushedBytes { len, stream }: PushedBytes<'_>,
-        hashes: BlobHashes,
+        digest: Digest,
     ) -> Result<Upload, KeepError> {
         if len == 0 {
             return Ok(upload);
         }
         let next = upload.after(len)?;
-        let file = blob_file(&hashes.digest, len);
+        let file = blob_file(&digest, len);
         let mut blob = self.0.pushed_blob(&file)?;
         blob.note = Some(self.note_file(upload, upload.chunks)?);
-        self.0.store_blob(&file, FileBytes::Hashed(stream, hashes.blake3), blob).await?;
-        self.store_note(upload, format!("{} {len}", hashes.digest)).await?;
+        self.0.store_blob(&file, FileBytes::Hashed(stream), blob).await?;
+        self.store_note(upload, format!("{digest} {len}")).await?;
         Ok(next)
     }
 
-    /// Makes the chunks of `upload` and the `last` bytes the blob with this `digest`. `hashes` are those of `last`.
+    /// Makes the chunks of `upload` and the `last` bytes the blob with this `digest`. `last_digest` is trusted as in
+    /// [`Self::append`].
     ///
     /// # Errors
     /// The bytes have another digest, a chunk is gone, or the blob cannot be kept.
@@ -87,7 +81,7 @@ impl Uploads<'_> {
         self,
         upload: Upload,
         digest: &Digest,
-        (last, hashes): (PushedBytes<'_>, Option<BlobHashes>),
+        (last, last_digest): (PushedBytes<'_>, Option<Digest>),
     ) -> Result<(), KeepError> {
         let target = self.0;
         let (upload, chunks) = match self.chunks(upload).await {
@@ -101,18 +95,15 @@ impl Uploads<'_> {
             return self.confirm(digest).await;
         }
         let len = chunks.iter().fold(last.len, |len, chunk| len.saturating_add(chunk.size));
-        let bytes = match hashes {
-            Some(hashes) if chunks.is_empty() && hashes.digest == *digest => {
-                FileBytes::Hashed(last.stream, hashes.blake3)
-            }
-            _ => {
-                let open = move |chunk: RecordedFile| async move {
-                    let bytes = target.read(target.repository, &chunk).await?;
-                    bytes.ok_or(TransferError::Lost(chunk.name))
-                };
-                let earlier = stream::iter(chunks).then(open).try_flatten();
-                FileBytes::Unverified(earlier.chain(last.stream).boxed())
-            }
+        let bytes = if chunks.is_empty() && last_digest.as_ref() == Some(digest) {
+            FileBytes::Hashed(last.stream)
+        } else {
+            let open = move |chunk: RecordedFile| async move {
+                let bytes = target.read(target.repository, &chunk).await?;
+                bytes.ok_or(TransferError::Lost(chunk.name))
+            };
+            let earlier = stream::iter(chunks).then(open).try_flatten();
+            FileBytes::Unverified(earlier.chain(last.stream).boxed())
         };
         let file = blob_file(digest, len);
         let outcome = target.store_blob(&file, bytes, target.pushed_blob(&file)?).await;

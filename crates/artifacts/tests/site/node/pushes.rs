@@ -2,8 +2,7 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use straightway_artifacts::KeepError;
-use straightway_artifacts::bundle::Blake3Hasher;
-use straightway_artifacts::commands::{BlobHashes, PushedBytes, Uploads};
+use straightway_artifacts::commands::{PushedBytes, Uploads};
 use straightway_mirrors::Digest;
 use straightway_mirrors::push::{Reference, Upload};
 
@@ -39,11 +38,8 @@ impl Node {
             }
             PushStep::Mount(digest, source) => return target.mount(&digest, source).await,
             PushStep::Patch(upload, bytes) => {
-                let hashes = BlobHashes {
-                    digest: digest_of(&bytes).parse().expect("a digest"),
-                    blake3: Blake3Hasher::new().update(&bytes).finalize(),
-                };
-                uploads.append(uploads.current(upload).await?, body(bytes), hashes).await?;
+                let digest = digest_of(&bytes).parse().expect("a digest");
+                uploads.append(uploads.current(upload).await?, body(bytes), digest).await?;
             }
             PushStep::Put(upload, digest, bytes) => {
                 uploads.finish(upload, &digest, (body(bytes), None)).await?;

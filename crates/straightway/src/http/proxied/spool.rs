@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{mem, vec};
 
 use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
@@ -13,6 +14,7 @@ use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use straightway_mirrors::package::PackageError;
+use straightway_proxy::transfer::SliceChecksum;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -38,6 +40,10 @@ pub(super) static PUSHES: SpoolLimits =
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
 const CHUNK_BYTES: usize = 512 << 10;
 pub(super) const MAX_QUEUED_CHUNKS: usize = 4;
+/// Frames of 16 or 32 KiB go to the next thread in batches of this size, because waking it for each one costs as much as receiving it.
+const BATCH_BYTES: u64 = 512 << 10;
+/// A shorter frame counts as this long, because it may keep a whole read buffer allocated.
+const MIN_FRAME_BYTES: u64 = 8 << 10;
 
 pub(super) struct SpoolLimits {
     permits: Semaphore,
@@ -52,7 +58,10 @@ pub(super) struct Spool {
 }
 
 /// Appends to the file of a [`Spool`]. It does blocking I/O.
-pub(super) struct SpoolWriter(BufWriter<SpooledRange>);
+pub(super) struct SpoolWriter {
+    file: BufWriter<SpooledRange>,
+    checksum: SliceChecksum,
+}
 
 /// Bytes in the file of a [`Spool`]. Reading them blocks, except through [`Self::into_chunks`].
 #[derive(Debug)]
@@ -61,6 +70,8 @@ pub(super) struct SpooledRange {
     range: Range<u64>,
     /// The position of the next read, from the start of `range`.
     position: u64,
+    /// The checksum with which `range` was written, if that is the whole file.
+    checksum: Option<u32>,
     _permit: SemaphorePermit<'static>,
 }
 
@@ -92,13 +103,13 @@ impl Spool {
         read: impl FnOnce(&mut dyn BufRead, SpoolWriter) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let Self { folder, max_bytes, permit } = self;
-        let (sender, chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        let (sender, batches) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let reader = spawn_blocking(move || {
             let file = fs::create_dir_all(&folder).and_then(|()| tempfile::tempfile_in(&folder));
             let file = file.map_err(PackageError::Io)?;
-            let empty = SpooledRange { file, range: 0..0, position: 0, _permit: permit };
-            let writer = SpoolWriter(BufWriter::with_capacity(CHUNK_BYTES, empty));
-            read(&mut ChunkReader { chunks, chunk: Bytes::new() }, writer)
+            let mut body =
+                BatchReader { batches, batch: vec::IntoIter::default(), chunk: Bytes::new() };
+            read(&mut body, SpoolWriter::new(file, permit))
         });
         receive(exchange, &mut body, max_bytes, sender).await?;
         reader.await.map_err(|_| Problem::busy("the node is stopping; upload it again"))?
@@ -106,36 +117,49 @@ impl Spool {
 }
 
 impl SpoolWriter {
+    fn new(file: File, permit: SemaphorePermit<'static>) -> Self {
+        let empty =
+            SpooledRange { file, range: 0..0, position: 0, checksum: None, _permit: permit };
+        Self {
+            file: BufWriter::with_capacity(CHUNK_BYTES, empty),
+            checksum: SliceChecksum::default(),
+        }
+    }
+
     /// Returns all written bytes.
-    pub(super) fn finish(self) -> Result<SpooledRange, PackageError> {
-        Ok(self.0.into_inner().map_err(io::IntoInnerError::into_error)?)
+    pub(super) fn finish(mut self) -> Result<SpooledRange, PackageError> {
+        let bytes = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
+        Ok(SpooledRange { checksum: Some(self.checksum.take()), ..bytes })
     }
 }
 
 impl Write for SpoolWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes)
+        let len = self.file.write(bytes)?;
+        self.checksum.update(&bytes[..len]);
+        Ok(len)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.file.flush()
     }
 }
 
 impl SpooledRange {
     /// Keeps only the bytes at these offsets of the file.
     pub(super) fn part(self, range: Range<u64>) -> Self {
-        Self { range, ..self }
+        Self { range, checksum: None, ..self }
     }
 
+    /// Reads the bytes on another thread. If they are the whole file and have changed in it, an error takes the place of the last chunk.
     pub(super) fn into_chunks(self) -> BoxStream<'static, io::Result<Bytes>> {
         let (sender, mut chunks) = mpsc::channel(MAX_QUEUED_CHUNKS);
         // One thread makes all chunks, because the allocator retains the freed ones for each thread.
         let read_all = move || {
             let mut rest = Self { position: 0, ..self };
+            let mut checksum = SliceChecksum::default();
             while rest.position < rest.len() {
-                let mut chunk = vec![0; CHUNK_BYTES];
-                let outcome = rest.read(&mut chunk).map(|len| Bytes::from(chunk).slice(..len));
+                let outcome = rest.read_chunk(&mut checksum);
                 let has_failed = outcome.is_err();
                 if sender.blocking_send(outcome).is_err() || has_failed {
                     break;
@@ -148,6 +172,21 @@ impl SpooledRange {
 
     pub(super) fn len(&self) -> u64 {
         self.range.end - self.range.start
+    }
+
+    /// `checksum` has the chunks before it.
+    fn read_chunk(&mut self, checksum: &mut SliceChecksum) -> io::Result<Bytes> {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        let len = self.read(&mut chunk)?;
+        checksum.update(&chunk[..len]);
+        let is_last = self.position == self.len();
+        if is_last && self.checksum.is_some_and(|written| written != checksum.take()) {
+            tracing::error!(
+                "an upload was damaged in the data directory, and is refused; check its disk"
+            );
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        Ok(Bytes::from(chunk).slice(..len))
     }
 }
 
@@ -195,10 +234,12 @@ pub(super) async fn receive(
     exchange: &Exchange,
     body: &mut RequestBody,
     max_bytes: u64,
-    sender: mpsc::Sender<Bytes>,
+    sender: mpsc::Sender<Vec<Bytes>>,
 ) -> Result<(), Problem> {
     let mut received_bytes = 0;
-    while let Ok(slot) = sender.reserve().await {
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    loop {
         exchange.set_phase(ExchangePhase::Receiving);
         let frame = tokio::select! {
             frame = body.frame() => frame,
@@ -215,8 +256,17 @@ pub(super) async fn receive(
         if received_bytes > max_bytes {
             return Err(too_large(max_bytes));
         }
-        slot.send(chunk);
+        batch_bytes += MIN_FRAME_BYTES.max(chunk.len() as u64);
+        batch.push(chunk);
+        // The first batches are short, so that a refusal for the beginning of a body comes at once.
+        if batch_bytes >= BATCH_BYTES.min(received_bytes / 16) {
+            batch_bytes = 0;
+            if sender.send(mem::take(&mut batch)).await.is_err() {
+                return Ok(());
+            }
+        }
     }
+    drop(sender.send(batch).await);
     Ok(())
 }
 
@@ -229,17 +279,21 @@ fn too_large(max_bytes: u64) -> Problem {
 }
 
 /// Reads the chunks that [`receive`] sends.
-struct ChunkReader {
-    chunks: mpsc::Receiver<Bytes>,
+struct BatchReader {
+    batches: mpsc::Receiver<Vec<Bytes>>,
+    batch: vec::IntoIter<Bytes>,
     chunk: Bytes,
 }
 
-impl BufRead for ChunkReader {
+impl BufRead for BatchReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        while self.chunk.is_empty()
-            && let Some(chunk) = self.chunks.blocking_recv()
-        {
-            self.chunk = chunk;
+        while self.chunk.is_empty() {
+            if let Some(chunk) = self.batch.next() {
+                self.chunk = chunk;
+            } else {
+                let Some(batch) = self.batches.blocking_recv() else { break };
+                self.batch = batch.into_iter();
+            }
         }
         Ok(&self.chunk)
     }
@@ -249,10 +303,30 @@ impl BufRead for ChunkReader {
     }
 }
 
-impl Read for ChunkReader {
+impl Read for BatchReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.fill_buf()?.read(buffer)?;
         self.consume(len);
         Ok(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn bytes_that_have_changed_in_the_file_never_reach_their_full_length() {
+        for is_damaged in [false, true] {
+            let permit = PUSHES.permits.acquire().await.unwrap();
+            let mut writer = SpoolWriter::new(tempfile::tempfile().unwrap(), permit);
+            writer.write_all(&vec![1; CHUNK_BYTES + 10]).unwrap();
+            let bytes = writer.finish().unwrap();
+            if is_damaged {
+                bytes.file.write_all_at(&[2], 5).unwrap();
+            }
+            let lens: Vec<_> = bytes.into_chunks().map(|it| Some(it.ok()?.len())).collect().await;
+            assert_eq!(lens, [Some(CHUNK_BYTES), (!is_damaged).then_some(10)]);
+        }
     }
 }

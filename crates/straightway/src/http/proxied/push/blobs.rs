@@ -9,8 +9,7 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use straightway_artifacts::bundle::Blake3Hasher;
-use straightway_artifacts::commands::{BlobHashes, PushedBytes, Uploads};
+use straightway_artifacts::commands::{PushedBytes, Uploads};
 use straightway_mirrors::package::PackageError;
 use straightway_mirrors::push::Upload;
 use straightway_mirrors::{Digest, Hasher};
@@ -71,9 +70,9 @@ impl BlobRequests<'_> {
     pub(super) async fn append(&self, upload: Upload, body: RequestBody) -> Answer {
         let upload = self.current(upload).await?;
         self.check_range(upload, &body)?;
-        let (chunk, hashes) = self.spool(body).await?;
+        let (chunk, digest) = self.spool(body).await?;
         let storing =
-            self.call.run(move |_, target| Box::pin(Uploads(target).append(upload, chunk, hashes)));
+            self.call.run(move |_, target| Box::pin(Uploads(target).append(upload, chunk, digest)));
         Ok(answer::upload(StatusCode::ACCEPTED, self.call.folder(), storing.await?))
     }
 
@@ -95,12 +94,13 @@ impl BlobRequests<'_> {
             })
         };
         let Some(len) = body.size_hint().exact() else {
-            let (bytes, hashes) = self.spool(body).await?;
-            return store((bytes, Some(hashes))).await.map(|()| created);
+            let (bytes, computed) = self.spool(body).await?;
+            return store((bytes, Some(computed))).await.map(|()| created);
         };
         let _turn = Spool::admit(self.exchange.node(), &body, &spool::PUSHES).await?;
-        let (sender, mut chunks) = mpsc::channel(spool::MAX_QUEUED_CHUNKS);
-        let stream = stream::poll_fn(move |cx| chunks.poll_recv(cx)).map(Ok).boxed();
+        let (sender, mut batches) = mpsc::channel(spool::MAX_QUEUED_CHUNKS);
+        let stream =
+            stream::poll_fn(move |cx| batches.poll_recv(cx)).flat_map(stream::iter).map(Ok).boxed();
         let receiving = spool::receive(self.exchange, &mut body, len, sender).err_into();
         let outcome = future::try_join(receiving, store((PushedBytes { len, stream }, None))).await;
         if outcome.is_err() {
@@ -122,16 +122,13 @@ impl BlobRequests<'_> {
         verdict.map_err(|error| Refusal::of_chunk(error, self.call.folder(), upload))
     }
 
-    async fn spool(
-        &self,
-        body: RequestBody,
-    ) -> Result<(PushedBytes<'static>, BlobHashes), Problem> {
+    async fn spool(&self, body: RequestBody) -> Result<(PushedBytes<'static>, Digest), Problem> {
         let spool = Spool::admit(self.exchange.node(), &body, &spool::PUSHES).await?;
         let copy = |body: &mut dyn BufRead, writer| Ok(copy_and_hash(body, writer)?);
-        let (bytes, hashes) = spool.fill(self.exchange, body, copy).await?;
+        let (bytes, digest) = spool.fill(self.exchange, body, copy).await?;
         let len = bytes.len();
         let stream = bytes.into_chunks().map_err(|_| TransferError::Interrupted).boxed();
-        Ok((PushedBytes { len, stream }, hashes))
+        Ok((PushedBytes { len, stream }, digest))
     }
 
     /// Whether the node would let this client download the blob from the repository `source`.
@@ -157,17 +154,14 @@ fn new_upload() -> Result<Upload, Problem> {
 fn copy_and_hash(
     body: &mut dyn BufRead,
     mut writer: SpoolWriter,
-) -> Result<(SpooledRange, BlobHashes), PackageError> {
+) -> Result<(SpooledRange, Digest), PackageError> {
     let mut sha256 = Hasher::for_length(None);
-    let mut blake3 = Blake3Hasher::new();
     loop {
         let chunk = body.fill_buf()?;
         if chunk.is_empty() {
-            let hashes = BlobHashes { digest: sha256.actual(), blake3: blake3.finalize() };
-            return Ok((writer.finish()?, hashes));
+            return Ok((writer.finish()?, sha256.actual()));
         }
         sha256.update(chunk);
-        blake3.update(chunk);
         writer.write_all(chunk)?;
         let len = chunk.len();
         body.consume(len);
