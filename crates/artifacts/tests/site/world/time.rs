@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock, Weak, mpsc};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -26,9 +26,11 @@ const TICK_SHARE: u32 = 4;
 const LONGEST_TICK: Duration = Duration::from_secs(20);
 /// Real time for which a cache's eviction may sleep while a writer waits for it.
 const LONGEST_CACHE_PAUSE: Duration = Duration::from_millis(25);
+/// Real time for which a full cache may have the ledger wait for space far from a record's twin, with a margin.
+const LONGEST_CACHE_WAIT: Duration = Duration::from_secs(3);
 
-/// Each [`expect_cache_work`] shares this while it lasts.
-static CACHE_WORK: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+/// When each [`expect_cache_work`] began, in real time.
+static CACHE_WORK: Mutex<Vec<Weak<Instant>>> = Mutex::new(Vec::new());
 /// The simulated time at which the last [`delay`] ends.
 static DELAYED_UNTIL: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
@@ -139,9 +141,7 @@ impl Timeline {
             }
             if !is_at_rest {
                 last_work = Instant::now();
-            } else if Arc::strong_count(&CACHE_WORK) == 1
-                || last_work.elapsed() > LONGEST_CACHE_PAUSE
-            {
+            } else if !may_wait_for_cache(last_work) {
                 return false;
             }
             assert!(began.elapsed() < PATIENCE, "the threads do not come to rest");
@@ -239,9 +239,20 @@ pub(crate) async fn delay(time: Duration) {
 }
 
 /// Until the result is dropped, a pause of a cache's threads does not pass for rest. Its few milliseconds would be seconds of simulated
-/// time. A task that waits for a timer still lets time pass.
-pub(crate) fn expect_cache_work() -> Arc<()> {
-    CACHE_WORK.clone()
+/// time. A task that waits for a timer still lets time pass in the end.
+pub(crate) fn expect_cache_work() -> Arc<Instant> {
+    let began = Arc::new(Instant::now());
+    let mut works = CACHE_WORK.lock();
+    works.retain(|work| work.strong_count() > 0);
+    works.push(Arc::downgrade(&began));
+    began
+}
+
+fn may_wait_for_cache(last_work: Instant) -> bool {
+    let has_just_paused = last_work.elapsed() <= LONGEST_CACHE_PAUSE;
+    let works = CACHE_WORK.lock();
+    let mut beginnings = works.iter().filter_map(Weak::upgrade);
+    beginnings.any(|began| has_just_paused || began.elapsed() <= LONGEST_CACHE_WAIT)
 }
 
 /// The folders in `/proc` of all threads but this one.
