@@ -96,6 +96,9 @@ pub enum Command {
     Release(Vec<HoldSelector>),
     /// Removes artifacts, for the `rm` command.
     Remove(Removal),
+    /// As a [pruning](Removal::is_pruning) [`Self::Remove`], except that the tags which it removes spare no version. It is a command of its
+    /// own, because members of earlier releases would refuse that one, and carry on without it.
+    PruneWithTags(Removal),
     /// Removes the matching files from all ledger items and from the leases of running commands. The caches delete the matching responses,
     /// even those protected from eviction.
     Purge {
@@ -259,6 +262,7 @@ impl Action {
             Self::Commit(
                 _,
                 Command::Remove(_)
+                    | Command::PruneWithTags(_)
                     | Command::Purge { .. }
                     | Command::PurgeSparingOwn { .. }
                     | Command::Revoke(_)

@@ -332,7 +332,7 @@ impl Ledger {
         commands::find_obstacle(&self.catalog, id, as_of)
     }
 
-    /// As [`Self::prune_obstacle`], for a version whose tags are removed first.
+    /// As [`Self::prune_obstacle`], for a version whose tags [go with it](crate::Command::PruneWithTags).
     pub fn obstacle_beside_tags(
         &self,
         id: &ItemId,

@@ -164,6 +164,7 @@ pub enum LedgerSyncState {
 
 /// The status of a member's ledger copy, as reported to other members.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "earlier releases read these fields")]
 pub struct LedgerStatus {
     pub(crate) standing: LedgerSyncState,
     /// The priority of this copy. If no member is up to date, the cluster adopts the copy with the highest rank. A copy with rank 0 is
@@ -182,6 +183,9 @@ pub struct LedgerStatus {
     /// How many kinds of record its release knows, or 0 for only the original ones.
     #[serde(default)]
     pub(crate) record_kinds: usize,
+    /// Whether its release can apply a prune that takes tags too.
+    #[serde(default)]
+    pub(crate) prunes_with_tags: bool,
 }
 
 /// A ledger snapshot that an up-to-date member sends to a member that is catching up.

@@ -123,6 +123,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
         has_own_packages: true,
         spares_own: true,
         record_kinds: RecordKind::ALL.len(),
+        prunes_with_tags: true,
     }
 }
 
@@ -429,6 +430,7 @@ mod tests {
             has_own_packages: true,
             spares_own: true,
             record_kinds: RecordKind::ALL.len(),
+            prunes_with_tags: true,
         };
         let peer = |sync_state, rank| Reported(status(sync_state, rank));
         for (what, sync_state, rank, was_current, first, third, step) in [

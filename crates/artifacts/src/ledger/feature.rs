@@ -13,6 +13,8 @@ pub(crate) enum ReleaseFeature {
     OwnPackages,
     /// Without it, a member would hold the files of this kind, and leave them out of its pages and backups.
     Records(RecordKind),
+    /// Without it, a member could not read the change, and would have to fetch the whole ledger.
+    PruneWithTags,
 }
 
 impl ReleaseFeature {
@@ -22,7 +24,11 @@ impl ReleaseFeature {
     }
 
     pub(super) fn of_action(action: &Action) -> Option<Self> {
-        let Action::Commit(_, Command::Add { additions, .. }) = action else { return None };
+        let additions = match action {
+            Action::Commit(_, Command::Add { additions, .. }) => additions,
+            Action::Commit(_, Command::PruneWithTags(_)) => return Some(Self::PruneWithTags),
+            _ => return None,
+        };
         let recorded = additions.iter().filter(|addition| !addition.records.is_empty());
         let kinds = recorded
             .filter_map(|addition| RecordKind::of(&addition.item.repository()?.mirror.kind));
@@ -37,6 +43,7 @@ impl ReleaseFeature {
         match self {
             Self::OwnPackages => status.has_own_packages,
             Self::Records(kind) => kind.is_among_first(status.record_kinds),
+            Self::PruneWithTags => status.prunes_with_tags,
         }
     }
 
@@ -49,6 +56,9 @@ impl ReleaseFeature {
                 "{}: names cannot be kept or imported until all members run this release; upgrade the others",
                 kind.name()
             )),
+            Self::PruneWithTags => KeepError::Conflict(
+                "tagged builds cannot be pruned until all members run this release; upgrade the others".to_owned(),
+            ),
         }
     }
 }

@@ -39,6 +39,8 @@ enum Step {
     Interrupt(Push, usize, Option<u32>, Event),
     /// The client leaves before this many of its requests.
     Abandon(Push, usize),
+    /// A member dies at this `await` of its `prune`, which must have all of its effect or none.
+    KillPrune(Pick, u32),
     Return,
 }
 
@@ -96,16 +98,15 @@ fn generate(random: &mut Random, number: usize) -> Step {
     ];
     let event = random.one_of(&events);
     let distance = random.one_of(&[1, 1, 1, 2, 3, 5, 8]);
-    match random.below(if number < 2 { 2 } else { 10 }) {
+    let events = u32::try_from(1 + random.below(40)).expect("a small number");
+    match random.below(if number < 2 { 2 } else { 11 }) {
         0..3 => Step::Run(Event::Push(push(random))),
         3 => Step::Run(event),
         4 => Step::Abandon(push(random), distance),
         5 => Step::Return,
         6 | 7 => Step::Interrupt(push(random), distance, None, event),
-        _ => {
-            let events = u32::try_from(1 + random.below(40)).expect("a small number");
-            Step::Interrupt(push(random), distance, Some(events), event)
-        }
+        8 | 9 => Step::Interrupt(push(random), distance, Some(events), event),
+        _ => Step::KillPrune(pick, events),
     }
 }
 
@@ -144,6 +145,7 @@ impl Run {
             Step::Abandon(push, distance) => {
                 self.push_all_but(push, distance)?;
             }
+            Step::KillPrune(pick, events) => self.kill_prune(pick, events)?,
             Step::Return => self.site.return_all(CatchUp::ByLog)?,
         }
         self.site.timeline.pass(NOTICE_TIME);
@@ -157,20 +159,13 @@ impl Run {
                 self.model.add(push);
             }
             Event::Prune(pick) => {
-                let outcome = self.end(self.begin_prune(pick));
+                let outcome = self.end(self.begin_prune(pick, true));
                 if !self.model.is_empty() {
                     outcome?;
                 }
                 self.model.retain(1);
             }
-            Event::Delete(pick, artifact) => {
-                let outcome = self.send(pick, deletion_of(artifact));
-                // A removal that has overtaken a push is repeated. The next check finds what is wrongly said to be gone.
-                if self.model.has(artifact) && !matches!(outcome, Err(KeepError::NotFound(_))) {
-                    outcome.map_err(|error| unsound(&error))?;
-                }
-                self.model.remove(artifact);
-            }
+            Event::Delete(pick, artifact) => self.delete(pick, artifact, false)?,
             Event::Flood => self.site.flood(),
             Event::Kill(pick) => {
                 let index = self.site.pick_present(pick);
@@ -185,17 +180,48 @@ impl Run {
         Ok(())
     }
 
-    /// Sends all but the last `count` requests. Like a pipeline, it begins once more if the cluster is busy.
-    fn push_all_but(&self, push: Push, count: usize) -> Result<Client, Violation> {
-        let attempt = || {
-            let mut client = Client::new(push);
-            client.send_all_but(self, count).map(|()| client)
-        };
-        match attempt() {
-            Err(KeepError::Cluster(_)) => attempt(),
-            outcome => outcome,
+    /// `may_be_gone`: an earlier removal may have overtaken the push. The next check finds what is wrongly said to be gone.
+    fn delete(
+        &mut self,
+        pick: Pick,
+        artifact: Artifact,
+        may_be_gone: bool,
+    ) -> Result<(), Violation> {
+        match self.send(pick, deletion_of(artifact)) {
+            Err(KeepError::NotFound(_)) if may_be_gone => {}
+            Err(error) if self.model.has(artifact) => return Err(unsound(&error)),
+            _ => {}
         }
-        .map_err(|error| unsound(&error))
+        self.model.remove(artifact);
+        Ok(())
+    }
+
+    /// Sends all but the last `count` requests.
+    fn push_all_but(&self, push: Push, count: usize) -> Result<Client, Violation> {
+        let mut client = Client::new(push);
+        client.send_all_but(self, count).map_err(|error| unsound(&error))?;
+        Ok(client)
+    }
+
+    fn kill_prune(&mut self, pick: Pick, events: u32) -> Result<(), Violation> {
+        let network = self.site.network.clone();
+        network.breakpoint.arm(events);
+        let watcher = network.clone();
+        let mut pruning = self.spawn(pick, |node| async move {
+            watcher.breakpoint.watch(Box::pin(node.prune(prune_request(true)))).await.is_ok()
+        });
+        self.site
+            .timeline
+            .run_until(TASK_LIMIT, || network.breakpoint.is_hit() || pruning.has_ended());
+        let index = self.site.pick_present(pick);
+        self.site.kill(index);
+        network.breakpoint.release();
+        self.site.start_machine(index)?;
+        self.site.timeline.pass(NOTICE_TIME);
+        if pruning.output() == Some(true) || self.check().is_err() {
+            self.model.retain(1);
+        }
+        Ok(())
     }
 
     fn interrupt(
@@ -215,7 +241,7 @@ impl Run {
         // stands still may outlast its wait for the log.
         if let Err(error) = &outcome
             && !matches!(event, Event::Kill(_) | Event::Delete(..))
-            && !matches!(error, KeepError::Cluster(_))
+            && !(events.is_some() && matches!(error, KeepError::Cluster(_)))
         {
             return Err(unsound(error));
         }
@@ -229,8 +255,10 @@ impl Run {
         } else {
             self.model.add(push);
         }
-        if matches!(event, Event::Prune(_) | Event::Delete(..)) {
-            self.cause(event)?;
+        match event {
+            Event::Prune(_) => self.cause(event)?,
+            Event::Delete(pick, artifact) => self.delete(pick, artifact, events.is_some())?,
+            _ => {}
         }
         let is_served =
             |reference: &str| self.download(0, &format!("manifests/{reference}")).is_ok();
@@ -258,7 +286,7 @@ impl Run {
             .run_until(TASK_LIMIT, || network.breakpoint.is_hit() || request.has_ended());
         network.breakpoint.arm(0);
         let mut other = match event {
-            Event::Prune(pick) => Some(self.begin_prune(pick)),
+            Event::Prune(pick) => Some(self.begin_prune(pick, true)),
             Event::Delete(pick, artifact) => Some(self.spawn(pick, |node| async move {
                 Ok(node.push(deletion_of(artifact)).await.map(drop)?)
             })),
@@ -280,15 +308,11 @@ impl Run {
         Ok(answer.map(|has_blob| client.take_answer(has_blob)))
     }
 
-    fn begin_prune(&self, pick: Pick) -> Task<CommandResult<()>> {
-        let request = PruneRequest {
-            names: vec![format!("docker:{IMAGE}")],
-            keep_last: Some(1),
-            untag: true,
-            remove: true,
-            ..PruneRequest::default()
-        };
-        self.spawn(pick, |node| async move { node.prune(request).await.map(drop) })
+    fn begin_prune(&self, pick: Pick, untag: bool) -> Task<CommandResult<()>> {
+        self.spawn(
+            pick,
+            move |node| async move { node.prune(prune_request(untag)).await.map(drop) },
+        )
     }
 
     fn check(&self) -> Result<(), Violation> {
@@ -413,6 +437,16 @@ impl Run {
     fn end<T>(&self, task: Task<CommandResult<T>>) -> Result<T, Violation> {
         let result = self.site.finish(task);
         result.ok_or_else(|| unsound(&"a command does not end"))?.map_err(|error| unsound(&error))
+    }
+}
+
+fn prune_request(untag: bool) -> PruneRequest {
+    PruneRequest {
+        names: vec![format!("docker:{IMAGE}")],
+        keep_last: Some(1),
+        untag,
+        remove: true,
+        ..PruneRequest::default()
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn tag_changes(catalog: &Catalog, command: &Command) -> TagChanges {
     match command {
         Command::Add { additions, .. } => forecast.add(additions),
         Command::Release(selectors) => forecast.release(selectors),
-        Command::Remove(removal) => {
+        Command::Remove(removal) | Command::PruneWithTags(removal) => {
             let (items, tags) = remove::targets(catalog, removal);
             forecast.reduced.extend(items.into_iter().map(|id| (id, Item::default())));
             forecast.cleared = tags;

@@ -37,6 +37,7 @@ pub(crate) fn check(
         }
         Command::Merge(joiner) => merge::check(catalog, joiner),
         Command::Remove(removal) if removal.is_pruning => prune::check(catalog, removal),
+        Command::PruneWithTags(removal) => prune::check_with_tags(catalog, removal),
         _ => Ok(()),
     }
 }
@@ -53,7 +54,9 @@ pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, tim
             }
         }
         Command::Release(holds) => remove::release(catalog, &holds),
-        Command::Remove(removal) => remove::remove(catalog, removal),
+        Command::Remove(removal) | Command::PruneWithTags(removal) => {
+            remove::remove(catalog, removal);
+        }
         Command::Purge { purges, tagged_keys }
         | Command::PurgeSparingOwn { purges, tagged_keys } => {
             catalog.effects.discards.extend(purges.iter().cloned().map(Discard::Purge));

@@ -1,4 +1,5 @@
 //! Decides which versions `prune` must not remove. This is checked during planning, and again when the ledger applies the removal.
+use super::remove::targets;
 use crate::catalog::Catalog;
 use crate::change::Removal;
 use crate::error::LedgerError;
@@ -17,7 +18,22 @@ pub enum PruneObstacle {
 }
 
 pub(super) fn check(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerError> {
-    match removal.items.iter().find(|id| find_obstacle(catalog, id, &removal.as_of).is_some()) {
+    refuse_if_any(removal, |id| find_obstacle(catalog, id, &removal.as_of).is_some())
+}
+
+pub(super) fn check_with_tags(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerError> {
+    let (_, removed_tags) = targets(catalog, removal);
+    refuse_if_any(removal, |id| {
+        catalog.version_tags_at(id).any(|tag| !removed_tags.contains(tag))
+            || find_obstacle_beside_tags(catalog, id, &removal.as_of).is_some()
+    })
+}
+
+fn refuse_if_any(
+    removal: &Removal,
+    is_spared: impl Fn(&ItemId) -> bool,
+) -> Result<(), LedgerError> {
+    match removal.items.iter().find(|id| is_spared(id)) {
         Some(id) => Err(LedgerError::PruneConflict(id.to_string().into())),
         None => Ok(()),
     }

@@ -26,6 +26,7 @@ impl PendingHistoryEntry {
             Command::Release(_) => HistoryAction::Released,
             Command::Expire(_) => HistoryAction::Expired,
             Command::Remove(removal) if removal.is_pruning => HistoryAction::Pruned,
+            Command::PruneWithTags(_) => HistoryAction::Pruned,
             Command::Remove(_) => HistoryAction::Removed,
             Command::Purge { .. } | Command::PurgeSparingOwn { .. } => HistoryAction::Purged,
             _ => return None,

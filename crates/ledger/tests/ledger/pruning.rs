@@ -30,6 +30,34 @@ fn a_command_that_overtakes_a_prune_wins() {
 }
 
 #[test]
+fn a_prune_with_tags_takes_both_or_nothing() {
+    type Meanwhile = fn(&mut Site);
+    let table: [(&str, Meanwhile, &[&str], bool); 5] = [
+        ("nothing", |_| {}, &["main"], true),
+        ("a tag that is not listed", |_| {}, &[], false),
+        ("the tag again", |site| drop(site.add(item("m@2", &[]).on_main())), &["main"], false),
+        ("a lock", |site| drop(site.add(item("m@1", &[]).held(lock("l"), None))), &["main"], false),
+        ("a lease", |site| _ = site.lease(&item("m@2", &["a"])), &["main"], false),
+    ];
+    for (what, meanwhile, tags, is_pruned) in table {
+        let mut site =
+            Site::with(1, ["m@1", "m@2"].map(|name| item(name, &["a"]).kept().on_main()));
+        let removal = Removal {
+            items: vec![id("m@1"), id("m@2")],
+            tags: tags.iter().map(|tag| (repository("m"), (*tag).into())).collect(),
+            as_of: site.position().clone(),
+            is_pruning: true,
+            ..Removal::default()
+        };
+        meanwhile(&mut site);
+        let outcome = site.act(Action::Commit(None, Command::PruneWithTags(removal)));
+        let has_tag = site.tags_at(&id("m@2")).next().is_some();
+        let effects = [outcome.is_ok(), !site.has("m@1"), !site.has("m@2"), !has_tag];
+        assert_eq!(effects, [is_pruned; 4], "{what}");
+    }
+}
+
+#[test]
 fn a_rollback_makes_a_version_recent_and_leaves_its_arrival() {
     let mut site = Site::new(1);
     // The clock runs backwards.

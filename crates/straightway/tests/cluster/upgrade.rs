@@ -309,10 +309,13 @@ fn an_upgraded_member_takes_pushes_that_all_members_serve() {
     client(&site, NEW).push("1", &layers[0]);
     client(&site, NEW).push("2", &layers[1]);
     assert_eq!(client(&site, OLD).ask("POST", "blobs/uploads/").status, 405);
-    site.run(NEW, &["prune", "--untag", "--keep-last", "1", "--yes", "docker:acme/app"]);
+    let prune = ["prune", "--untag", "--keep-last", "2", "--yes", "docker:acme/app"];
+    client(&site, NEW).push("1b", &layers[2]);
+    let refusal = printed(&site.nodes.cli(NEW, &prune));
+    assert!(refusal.contains("upgrade the others"), "{refusal}");
     site.wait_for_all_replicas();
     for at in 0..3 {
-        assert_eq!(client(&site, at).tags(), ["2"]);
+        assert_eq!(client(&site, at).tags(), ["1", "1b", "2"]);
         assert!(client(&site, at).pull("2").as_ref() == Ok(&layers[1]));
     }
     for at in [1, OLD] {
@@ -322,6 +325,8 @@ fn an_upgraded_member_takes_pushes_that_all_members_serve() {
     let members = [0, 1, 2].map(|at| site.nodes.node(at).data);
     let balanced = Pipeline::new(&members, "acme/app", None);
     balanced.push("3", &layers[2]);
+    site.run(OLD, &prune);
+    assert_eq!(balanced.tags(), ["1b", "2", "3"]);
     assert!(["2", "3"].map(|tag| balanced.pull(tag).unwrap()) == layers[1..]);
 }
 

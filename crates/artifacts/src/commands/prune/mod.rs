@@ -14,8 +14,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use straightway_ledger::{
-    Action, ChangeStamp, Command, Item, ItemId, Ledger, LedgerError, Removal, RepositoryId,
-    VersionVector,
+    Action, Command, Item, ItemId, Ledger, LedgerError, Removal, RepositoryId, VersionVector,
 };
 use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, Family, Preset};
@@ -244,7 +243,13 @@ impl Pruner {
                 ));
             }
             let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
-            run_detached(commit(ledger.clone(), stamp, removal, untags)).await?;
+            let command =
+                if untags { with_tags(&ledger.read(), removal) } else { Command::Remove(removal) };
+            let committer = ledger.clone();
+            run_detached(
+                async move { committer.commit(stamp, Action::Commit(None, command)).await },
+            )
+            .await?;
             ledger.unnamed_blobs.add(deferred_blobs);
         }
         Ok(PruneReport { versions, freed_bytes, removed: should_remove, missing_members })
@@ -320,32 +325,13 @@ impl PruneJob {
     }
 }
 
-/// Commits `removal`. The ledger prunes no tagged version, so `untags` takes a change before it, which spares each tag that has moved since.
-async fn commit(
-    ledger: Arc<SiteLedger>,
-    stamp: ChangeStamp,
-    removal: Removal,
-    untags: bool,
-) -> Result<(), KeepError> {
-    let mut tags = Vec::new();
-    if untags {
-        let ledger = ledger.read();
-        for id in &removal.items {
-            let Some(repository) = id.repository() else { continue };
-            if ledger.obstacle_beside_tags(id, &removal.as_of).is_some() {
-                return Err(LedgerError::PruneConflict(id.to_string().into()).into());
-            }
-            if ledger.item(id).is_some_and(Item::is_own) {
-                tags.extend(ledger.tags_at(id).map(|tag| (repository.clone(), tag.clone())));
-            }
-        }
+/// Adds the tags of its own versions to `removal`.
+fn with_tags(ledger: &Ledger, mut removal: Removal) -> Command {
+    for id in removal.items.iter().filter(|id| ledger.item(id).is_some_and(Item::is_own)) {
+        let Some(repository) = id.repository() else { continue };
+        removal.tags.extend(ledger.tags_at(id).map(|tag| (repository.clone(), tag.clone())));
     }
-    if !tags.is_empty() {
-        let untagging = Removal { tags, as_of: removal.as_of.clone(), ..Removal::default() };
-        let stamp = ChangeStamp { note: None, ..stamp.clone() };
-        ledger.commit(stamp, Action::Commit(None, Command::Remove(untagging))).await?;
-    }
-    ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await.map(drop)
+    if removal.tags.is_empty() { Command::Remove(removal) } else { Command::PruneWithTags(removal) }
 }
 
 /// The [parts](Artifact::parts) that go with the images of `plan`. A platform that was pushed again after its index waits for a new one.

@@ -74,6 +74,59 @@ fn retention_takes_old_builds_with_their_platforms_and_attachments() {
 }
 
 #[test]
+fn a_prune_that_is_killed_takes_its_builds_with_their_tags_or_neither() {
+    for_each_site(false, |mut run| {
+        run.passes(&[pushed(Build(0), "a"), pushed(Build(2), "b")]);
+        let mut events = 1..;
+        while run.model.has(Build(0)) {
+            run.passes(&[Step::KillPrune(0, events.next().expect("a number"))]);
+        }
+    });
+}
+
+#[test]
+fn retention_spares_a_release_that_another_route_also_serves() {
+    for_each_site(true, |mut run| {
+        run.site.edits.insert(Setting::OpenRoutes);
+        run.site.activate(Activation::Reload).expect("a reload");
+        run.passes(&[pushed(Build(0), "v1"), pushed(Build(1), "a"), pushed(Build(2), "b")]);
+        run.passes(&[pushed(Build(3), "c")]);
+        assert!(run.model.has(Build(0)) && !run.model.has(Build(1)));
+    });
+}
+
+#[test]
+fn a_referrer_with_a_tag_displaces_no_build() {
+    for_each_site(true, |mut run| {
+        run.passes(&[pushed(Build(0), "a"), pushed(Build(2), "b"), pushed(Sbom(2), "")]);
+        let sbom = Sbom(2).content().manifests.remove(0);
+        run.send(1, PushStep::Manifest(Reference::Tag("sbom".into()), sbom)).expect("a push");
+        run.site.timeline.pass(NOTICE_TIME);
+        assert!(
+            ["a", "b", "sbom"]
+                .iter()
+                .all(|tag| run.download(2, &format!("manifests/{tag}")).is_ok())
+        );
+    });
+}
+
+#[test]
+fn prune_without_untag_leaves_a_platform_that_was_a_build() {
+    for_each_site(false, |mut run| {
+        run.passes(&[Step::Abandon(push(Build(1), "latest"), 1)]);
+        let platform = Build(1).content().manifests.remove(0);
+        let names = [digest_of(&platform), Build(1).digest()].map(|it| format!("manifests/{it}"));
+        run.send(1, PushStep::Manifest(Reference::Tag("latest".into()), platform)).expect("a push");
+        for build in [1, 0] {
+            run.take(pushed(Build(build), "latest")).expect("a push");
+        }
+        run.end(run.begin_prune(2, false)).expect("a prune");
+        run.site.timeline.pass(NOTICE_TIME);
+        assert_eq!(names.map(|name| run.download(0, &name).is_ok()), [true, false]);
+    });
+}
+
+#[test]
 fn a_version_without_a_tag_counts_after_a_day() {
     let _alone = ONE_TEST.lock();
     let mut run = Run::start(1, true);
