@@ -20,6 +20,9 @@ impl RawDiskCache {
     /// progress may take the rest. One body is mapped at any size while no other is held. Only such a body, or a store of more than about two
     /// thirds of the cache, can make a store wait for held results.
     ///
+    /// A copy takes the body's whole length in memory. For bodies that may not fit there, use [`Self::open`], and then
+    /// [`Object::bytes`](crate::Object::bytes), which has no limit, or [`Self::send_object`].
+    ///
     /// With [`adaptive`](crate::ZeroCopyConfig::adaptive) and the default threshold, shorter bodies are mapped too, to measure the cost
     /// and where it is lower. They get only a quarter of that limit.
     ///

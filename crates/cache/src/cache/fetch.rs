@@ -52,7 +52,8 @@ struct FetchFailures {
 
 impl RawDiskCache {
     /// Returns the body under `key`. On a miss, calls `fetch`, stores its body with the cache's default lifetime, and returns that body.
-    /// A hit is returned as by [`Self::lookup_zero_copy`], and an unreadable object counts as a miss.
+    /// A hit is returned as by [`Self::lookup_zero_copy`], and an unreadable object counts as a miss. If that is [kept](Self::keep),
+    /// the fetched body does not replace it, because it may be the only copy on a disk that recovers.
     ///
     /// Concurrent misses of one key run one fetch, and all return its body. `fetch` runs in the caller's task and has no timeout. It must
     /// not call this method for the same key, because that would wait forever.
@@ -61,6 +62,7 @@ impl RawDiskCache {
     /// |---|---|
     /// | the fetch fails or panics | its caller gets the error or the panic, and the next waiting caller runs its own `fetch` |
     /// | two fetches fail while a caller waits | that caller gets the last error. No error is cached |
+    /// | eight fetches in a row have begun, and the last one still runs | new callers share a fetch of their own |
     /// | the body cannot be stored, for example because it is too large | the callers still get it |
     /// | the key is stored, removed or purged during the fetch | the body is not stored, and only the earlier callers get it |
     ///
