@@ -54,6 +54,20 @@ async fn stored(cache: &RawDiskCache) -> Option<Bytes> {
     cache.lookup("a/k").await.expect("looked up")
 }
 
+#[tokio::test]
+async fn a_body_that_one_caller_finds_stored_is_not_shared_after_its_removal() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(16 * MIB).await;
+    let fetches = Arc::default();
+    let [cancelled, finding, waiting] = [(); 3].map(|()| Caller::start(&cache, &fetches));
+    cache.store("a/k", "stored".into()).await.expect("stored");
+    drop(cancelled);
+    assert_eq!(finding.finish(outage()).await.expect("found"), "stored");
+    assert!(cache.remove("a/k").await.expect("removed"));
+    assert_eq!(waiting.finish(Ok("new".into())).await.expect("fetched"), "new");
+    assert_eq!(fetches.load(Ordering::SeqCst), 2);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_misses_of_each_key_run_one_fetch() {
     let scratch = Scratch::new();
