@@ -430,6 +430,11 @@ impl Proxy {
         Box::pin(self.mirrors.serve_pushed_blob(request))
     }
 
+    /// Returns the 401 of a mirror of images. A client without a login then gets an anonymous token, and goes on.
+    pub fn ask_for_login(request: &ProxyRequest) -> Result<ProxyResponse, ProxyError> {
+        MirrorService::ask_for_login(request)
+    }
+
     /// Whether a mirror could answer this `GET` in full without its origin. `None` if a disk or member that may have the file is silent.
     pub fn can_serve<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, Option<bool>> {
         Box::pin(check::can_serve(&self.mirrors, request))

@@ -15,6 +15,12 @@ pub(super) struct KnownLosses {
 }
 
 impl KnownLosses {
+    pub(super) fn has_any_below(&self, prefix: &str) -> bool {
+        let is_below = |loss: &KeepLoss| loss.name.starts_with(prefix);
+        self.local.borrow().iter().flatten().any(is_below)
+            || self.remote.lock().iter().any(is_below)
+    }
+
     /// Returns the lost files of each keep (a named set of files protected from eviction), summed over all members and sorted by name.
     pub(super) fn all(&self) -> Vec<KeepLoss> {
         let mut totals = BTreeMap::<String, KeepLoss>::new();

@@ -37,6 +37,11 @@ impl KeepStatus {
         losses
     }
 
+    /// Whether [`Self::losses`] may have a name that begins with `prefix`. Allocates nothing.
+    pub fn may_have_loss(&self, prefix: &str) -> bool {
+        self.losses.has_any_below(prefix)
+    }
+
     /// Returns the name of each keep (a named set of files protected from eviction) that has too few replicas, with details of the
     /// shortage.
     pub fn shortages(&self) -> Vec<(String, ReplicaShortage)> {

@@ -345,6 +345,11 @@ impl Run {
                 if self.download(pick, &format!("manifests/{}", artifact.digest())).is_err() {
                     continue;
                 }
+                let check = PushStep::CheckManifest(reference_of(artifact));
+                Invariant::ViewsAgree.demand(
+                    self.send(pick, check).unwrap_or(true),
+                    format_args!("at {pick}, a push would miss {artifact:?}"),
+                )?;
                 let content = artifact.content();
                 for (folder, files) in [("manifests", content.manifests), ("blobs", content.blobs)]
                 {
@@ -451,7 +456,11 @@ fn prune_request(untag: bool) -> PruneRequest {
 }
 
 fn deletion_of(artifact: Artifact) -> PushStep {
-    PushStep::Delete(Reference::Digest(artifact.digest().parse().expect("a digest")))
+    PushStep::Delete(reference_of(artifact))
+}
+
+fn reference_of(artifact: Artifact) -> Reference {
+    Reference::Digest(artifact.digest().parse().expect("a digest"))
 }
 
 fn unsound(error: &impl std::fmt::Debug) -> Violation {

@@ -35,6 +35,8 @@ pub enum PushAction {
     Cancel(Upload),
     /// Reads a blob, or asks whether it must be sent.
     ReadBlob(Digest),
+    /// Asks whether a manifest is there. Some clients then send nothing that it lists.
+    CheckManifest(Reference),
     /// Publishes the manifest in the body.
     PutManifest(Reference),
     /// Removes a tag or a manifest.
@@ -64,6 +66,10 @@ impl<'a> PushRequest<'a> {
                 (&Method::GET | &Method::HEAD, "blobs") => {
                     let digest = parse_digest(last).ok()?;
                     return Some(Self { name, action: Ok(PushAction::ReadBlob(digest)) });
+                }
+                (&Method::HEAD, "manifests") => {
+                    let reference = Reference::parse(last).ok()?;
+                    return Some(Self { name, action: Ok(PushAction::CheckManifest(reference)) });
                 }
                 (&Method::PUT, "manifests") => Reference::parse(last).map(PushAction::PutManifest),
                 (&Method::DELETE, "manifests") => {

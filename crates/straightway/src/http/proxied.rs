@@ -31,7 +31,7 @@ use crate::auth::GuardedAction;
 use crate::boxed;
 use push::Push;
 pub(crate) use reply::problem_from_error;
-use reply::respond;
+use reply::{respond, unreadable_error};
 pub(super) use request::build_request;
 use straightway_proxy::transfer::BUNDLE_CALL_HEADER;
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
@@ -68,18 +68,15 @@ pub(super) async fn handle(
     // A member's writes store the files of an import, which it has checked itself.
     if publish::checks_writes(exchange.node(), &route, &parts) && !exchange.client.is_member() {
         if let Some(push) = Push::classify(&route, &parts) {
-            let Some(digest) = push.blob_to_read().cloned() else {
+            if !push.is_read() {
                 let pushing = || push.handle((exchange, proxy, route), (parts, body));
                 return Ok(boxed::in_place(pushing).await);
-            };
+            }
             if !is_forwarded
-                && Box::pin(push.prepare_read((exchange, proxy, &route), &parts, digest)).await
+                && let Some(answer) =
+                    Box::pin(push.prepare_read((exchange, proxy, &route), &parts)).await
             {
-                let request = build_request(exchange, route, parts);
-                let response = proxy.get_pushed_blob(&request).await;
-                return Box::pin(respond(exchange, &request, response))
-                    .await?
-                    .ok_or_else(unreadable_error);
+                return Box::pin(answer.send((exchange, proxy, route), parts)).await;
             }
         }
         if let Some(write) = publish::classify(&route, &parts) {
@@ -264,8 +261,4 @@ async fn forward(
     // Signal that the client is still connected. Dropping the sender instead would abort a request body that is still being uploaded.
     let _ = connected_tx.send(());
     respond(exchange, request, response).await?.ok_or_else(unreadable_error)
-}
-
-fn unreadable_error() -> Problem {
-    Problem::busy("the stored response cannot be read; check the cache's disk")
 }

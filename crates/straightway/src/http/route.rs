@@ -106,7 +106,7 @@ async fn respond(
         (None, None) => check_host(exchange, parts),
         (None, Some(proxy)) => {
             if body.is_end_stream()
-                && !proxied::push::may_check_blob(parts)
+                && !proxied::push::needs_fresh_answer(exchange.node(), parts)
                 && let Ok(Some(response)) = proxied::plain::try_serve(exchange, proxy, parts)
                     .await
                     .inspect_err(|error| tracing::debug!(%error, "a hot response cannot be read"))

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::{HoldOwner, ItemId};
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::BundleBlob;
 use straightway_mirrors::push::{PushError, PushedImage, Reference};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
+use straightway_mirrors::{ArtifactName, Digest};
 use straightway_proxy::transfer::{TransferError, collect};
 
 use super::retention::Retainer;
@@ -112,6 +112,40 @@ impl Manifests<'_> {
             is_beginning: false,
         };
         self.remover.remove(&name, false, requester).await.map(drop)
+    }
+
+    /// Whether something that the published manifest lists is lost, so that pushing it again would repair that.
+    ///
+    /// # Errors
+    /// A member that may have a file does not answer.
+    pub async fn has_lost_file(&self, reference: &Reference) -> Result<bool, KeepError> {
+        let published_len = |name: String| self.target.published_len(&name);
+        let Some(digest) = self.resolve_tag(reference) else { return Ok(false) };
+        let Some(len) = published_len(format!("manifests/{digest}")) else { return Ok(false) };
+        let Some(bytes) = self.read(&BundleBlob { hex: digest.hex(), len }).await? else {
+            return Ok(false);
+        };
+        let mut image = PushedImage::new(&Reference::Digest(digest), bytes)?;
+        match self.describe(&mut image).await {
+            // An import may have left a platform out.
+            Err(KeepError::Push(PushError::MissingBlob(digest))) => Ok(["blobs", "manifests"]
+                .iter()
+                .any(|folder| published_len(format!("{folder}/{digest}")).is_some())),
+            outcome => outcome.map(|_| false),
+        }
+    }
+
+    fn resolve_tag(&self, reference: &Reference) -> Option<Digest> {
+        let PushTarget { access, site, repository, .. } = self.target;
+        let tag = match reference {
+            Reference::Digest(digest) => return Some(digest.clone()),
+            Reference::Tag(tag) => tag,
+        };
+        let image =
+            ArtifactRecord::new(RecordKind::Docker, (*repository).to_owned(), String::new());
+        let ledger = access.import.ledger.read();
+        let entry = ledger.tag(&repository_of(site, &image), tag).next()?;
+        entry.signature.as_ref().unwrap_or(&entry.version).parse().ok()
     }
 
     /// Reads the manifests that `image` lists, and checks that the repository has all of its files.

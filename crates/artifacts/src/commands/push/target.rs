@@ -83,10 +83,7 @@ impl PushTarget<'_> {
     /// # Errors
     /// The ledger takes no change now.
     pub async fn promise_if_published(&self, digest: &Digest) -> Result<(), KeepError> {
-        let ledger = &self.access.import.ledger;
-        let key = self.locate(self.repository, &blob_name(digest))?.stem();
-        let len = ledger.read().files_of(&key).next().map(|file| file.bytes);
-        match len {
+        match self.published_len(&blob_name(digest)) {
             Some(len) => self.lease_stored(&blob_file(digest, len)).await,
             None => Ok(()),
         }
@@ -195,6 +192,12 @@ impl PushTarget<'_> {
             lens.extend(try_join_all(lookups.collect::<Vec<_>>()).await?);
         }
         Ok(lens)
+    }
+
+    /// The length of the file with this `name`, if a version of the repository lists it.
+    pub(super) fn published_len(&self, name: &str) -> Option<u64> {
+        let key = self.locate(self.repository, name).ok()?.stem();
+        self.access.import.ledger.read().files_of(&key).next().map(|file| file.bytes)
     }
 
     /// Opens the body of a file that `repository` has.

@@ -16,6 +16,8 @@ pub(crate) enum PushStep {
     Check(Digest),
     /// The same before its login.
     CheckAsStranger(Digest),
+    /// `HEAD` of a published manifest, by a client that may push.
+    CheckManifest(Reference),
     Mount(Digest, &'static str),
     Patch(Upload, Bytes),
     Put(Upload, Digest, Bytes),
@@ -25,7 +27,7 @@ pub(crate) enum PushStep {
 }
 
 impl Node {
-    /// Returns whether the repository has the blob that a step asks for. Other steps return `true`.
+    /// Returns whether the repository has what a step asks for. Other steps return `true`.
     pub(crate) async fn push(&self, step: PushStep) -> Result<bool, KeepError> {
         let pusher = &self.artifacts.pusher;
         let target = pusher.open(&self.proxy, (&OPERATOR, &REQUESTER), IMAGE)?;
@@ -35,6 +37,9 @@ impl Node {
             PushStep::CheckAsStranger(digest) => {
                 target.promise_if_published(&digest).await?;
                 return Ok(self.download_at(&format!("/v2/{IMAGE}/blobs/{digest}")).await.is_ok());
+            }
+            PushStep::CheckManifest(reference) => {
+                return Ok(!pusher.manifests(&target).has_lost_file(&reference).await?);
             }
             PushStep::Mount(digest, source) => return target.mount(&digest, source).await,
             PushStep::Patch(upload, bytes) => {

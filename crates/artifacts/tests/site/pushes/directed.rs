@@ -163,6 +163,8 @@ fn pushing_again_repairs_a_lost_layer_or_its_name() {
             }
             run.site.timeline.pass(NOTICE_TIME);
             assert!(run.check_wholeness().is_err());
+            let check = PushStep::CheckManifest(Reference::Tag("a".into()));
+            assert!(!run.send(1, check).expect("an answer"));
             run.take(pushed(Build(1), "a")).expect("a push");
             run.site.timeline.pass(Duration::from_mins(2));
             run.check().expect("a whole image");

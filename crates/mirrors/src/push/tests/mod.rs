@@ -31,7 +31,7 @@ fn read(tag: &str, manifest: &Value) -> Result<PushedImage, PushError> {
 
 #[test]
 fn each_request_has_its_action() {
-    use PushAction::{Append, Begin, Finish, PutManifest, ReadBlob};
+    use PushAction::{Append, Begin, CheckManifest, Finish, PutManifest, ReadBlob};
     let upload = Upload::new(7);
     let encoded = format!("a/blobs/uploads/ID?digest=sha256%3A{}", digest().hex());
     for (method, target, expected) in [
@@ -54,6 +54,8 @@ fn each_request_has_its_action() {
         ("HEAD", "a/blobs/DIGEST", Some(Ok(ReadBlob(digest())))),
         ("DELETE", "a/blobs/DIGEST", None),
         ("GET", "a/manifests/1", None),
+        ("HEAD", "a/manifests/1", Some(Ok(CheckManifest(Reference::Tag("1".into()))))),
+        ("HEAD", "a/manifests/sha256:wrong", None),
     ] {
         assert_eq!(action(method, target), expected, "{method} {target}");
     }

@@ -1,6 +1,9 @@
 //! Answers the requests about [own names](crate::mirror::kept::own_names), from their records alone.
 use futures_util::future::BoxFuture;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
 use straightway_mirrors::Family;
+use straightway_mirrors::push::error_document;
 
 use super::service::MirrorService;
 use crate::ProxyResponse;
@@ -10,7 +13,8 @@ use crate::mirror::image::{RecordedImage, answer_unlisted};
 use crate::mirror::kept::{NOT_FOUND_MESSAGE, OwnResponder, RecordRole, UNPUBLISHED_MESSAGE};
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::package::{PackagePages, RecordedPackage};
-use crate::mirror::responses::answer_without_origin;
+use crate::mirror::responses::{answer_without_origin, local_response};
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, OWN_HEADER};
 use crate::route::MirrorRouting;
@@ -90,6 +94,15 @@ impl MirrorService {
         let responder =
             OwnResponder { reader, preset, own_names: &self.own_names, pulls: &self.pulls };
         responder.stored_blob(responder.path(), &located.place).await
+    }
+
+    /// Implements [`Proxy::ask_for_login`](crate::Proxy::ask_for_login).
+    pub(crate) fn ask_for_login(client: &ProxyRequest) -> MirrorResult {
+        let preset = client.preset().ok_or(OriginError::OwnName)?;
+        let mut response = Response::new(error_document("UNAUTHORIZED", "ask for a token"));
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        Ok(local_response(client, preset, response, Reason::OwnAnswer))
     }
 
     /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements

@@ -174,3 +174,7 @@ impl BodySource for Delivery {
         Box::pin(std::future::ready(Err(ObjectError::Truncated)))
     }
 }
+
+pub(super) fn unreadable_error() -> Problem {
+    Problem::busy("the stored response cannot be read; check the cache's disk")
+}

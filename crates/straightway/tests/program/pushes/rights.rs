@@ -4,7 +4,7 @@ use std::fs;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use straightway_testing::Node;
+use straightway_testing::{Node, random_bytes, wait_until};
 use tempfile::TempDir;
 
 use super::{IMAGE, registry, route};
@@ -23,7 +23,7 @@ const PRIVATE_BILLING: &str =
 struct Site {
     node: Node,
     _registry: Origin,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Site {
@@ -35,14 +35,29 @@ impl Site {
         }
         let settings = format!("{private}{TOKENS}{}", route(&registry, ""));
         fs::write(folder.path().join("straightway.toml"), settings).unwrap();
-        let mut command = Node::command(&folder.path().join("cache"), &["--size", "64MiB"]);
-        command.current_dir(&folder);
-        Self { node: Node::spawn(command).unwrap(), _registry: registry, _folder: folder }
+        Self { node: spawn(&folder), _registry: registry, folder }
+    }
+
+    /// Restarts the node with a flipped bit in `layer`.
+    fn damage(&mut self, layer: &[u8]) {
+        self.node.child.terminate();
+        let path = self.folder.path().join("cache");
+        let mut cache = fs::read(&path).unwrap();
+        let offset = memchr::memmem::find(&cache, layer).unwrap();
+        cache[offset] ^= 1;
+        fs::write(path, cache).unwrap();
+        self.node = spawn(&self.folder);
     }
 
     fn client(&self, name: &str, token: Option<&str>) -> Pipeline {
         Pipeline::new(&[self.node.data], name, token)
     }
+}
+
+fn spawn(folder: &TempDir) -> Node {
+    let mut command = Node::command(&folder.path().join("cache"), &["--size", "64MiB"]);
+    command.current_dir(folder);
+    Node::spawn(command).unwrap()
 }
 
 #[test]
@@ -78,6 +93,8 @@ fn a_write_needs_its_path_and_a_removal_the_right_of_rm() {
             );
         }
     }
+    let refusal = site.client(IMAGE, Some("anonymous")).ask("POST", "blobs/uploads/");
+    assert!(refusal.text().contains("log in with the token"), "{}", refusal.text());
     let page = [("origin", "https://page.example")];
     assert_eq!(
         site.client(IMAGE, Some("ci")).send("POST", "blobs/uploads/", &page, b"").status,
@@ -97,9 +114,10 @@ fn a_blob_is_only_for_writers_until_a_manifest_lists_it() {
     let path = format!("blobs/{}", digest(b"layer"));
     let statuses =
         |token| ["GET", "HEAD"].map(|method| site.client(IMAGE, token).ask(method, &path).status);
-    assert_eq!(statuses(Some("ci")), [404; 2]);
+    assert_eq!([None, Some("ci")].map(statuses), [[404; 2]; 2]);
     site.client(IMAGE, Some("ci")).upload_as(&digest(b"layer"), b"layer");
-    assert_eq!([None, Some("reader"), Some("ci")].map(statuses), [[404; 2], [404; 2], [200; 2]]);
+    let clients = [None, Some("anonymous"), Some("reader"), Some("ci")];
+    assert_eq!(clients.map(statuses), [[401; 2], [404; 2], [404; 2], [200; 2]]);
     site.client(IMAGE, Some("ci")).push("1", b"layer");
     assert_eq!(statuses(None), [200; 2]);
 }
@@ -126,4 +144,31 @@ fn a_digest_opens_no_blob_that_its_client_may_not_download() {
     }
     location(&mount(b"public", "acme/base"), 201);
     location(&client.put_manifest("2", &manifest_of(b"public")), 201);
+}
+
+#[test]
+fn only_writers_miss_a_manifest_that_has_lost_a_layer_until_they_push_it_again() {
+    let mut site = Site::start("");
+    let layer = random_bytes(1, 1000);
+    let image = site.client(IMAGE, Some("ci")).push("1", &layer);
+    site.client(IMAGE, Some("ci")).push("2", b"other");
+    site.damage(&layer);
+    let head = |token, reference: &str| {
+        site.client(IMAGE, token).ask("HEAD", &format!("manifests/{reference}"))
+    };
+    let statuses =
+        |reference| [None, Some("anonymous"), Some("ci")].map(|it| head(it, reference).status);
+    assert_eq!(statuses("1"), [200; 3]);
+    assert!(site.client(IMAGE, None).pull("1").is_err());
+    wait_until("the loss is known", || head(Some("ci"), "1").status == 404);
+    assert_eq!(["1", &image, "2"].map(statuses), [[401, 200, 404], [401, 200, 404], [200; 3]]);
+    assert!(head(None, "1").header("www-authenticate").unwrap().contains("/v2/token"));
+    let runtime = [("user-agent", "containerd/v2.1.0")];
+    assert_eq!(
+        site.client(IMAGE, Some("ci")).send("HEAD", "manifests/1", &runtime, b"").status,
+        200
+    );
+    site.client(IMAGE, Some("ci")).push("1", &layer);
+    assert_eq!(statuses("1"), [200; 3]);
+    assert_eq!(site.client(IMAGE, None).pull("1"), Ok(layer));
 }

@@ -49,7 +49,8 @@ impl From<Problem> for Refusal {
             // After a 507, Docker sends the blob four more times, and hides the message.
             507 => return Problem::new(StatusCode::FORBIDDEN, problem.into_detail()).into(),
             400 => "BLOB_UPLOAD_INVALID",
-            401 => "UNAUTHORIZED",
+            // A client without a login sends the anonymous token, which is no mistyped one.
+            401 => return Self { code: "UNAUTHORIZED", problem: Problem::basic_login_required() },
             404 => "MANIFEST_UNKNOWN",
             413 => "SIZE_INVALID",
             500.. => "UNAVAILABLE",

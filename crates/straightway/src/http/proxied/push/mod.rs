@@ -2,25 +2,27 @@
 mod answer;
 mod blobs;
 mod call;
+mod reads;
 
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use http::header::CACHE_CONTROL;
 use http::request::Parts;
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use straightway_mirrors::Family;
 use straightway_mirrors::push::{
     MAX_MANIFEST_BYTES, PushAction, PushError, PushRequest, Reference,
 };
-use straightway_mirrors::{Digest, Family};
 use straightway_proxy::keep::KeepablePath;
-use straightway_proxy::{Proxy, Route, WARM_HEADER};
+use straightway_proxy::{Proxy, Route};
 
 use self::answer::Refusal;
 use self::blobs::BlobRequests;
 use self::call::PushCall;
+pub(in crate::http) use self::reads::needs_fresh_answer;
+use self::reads::{ReadAnswer, Reads};
 use crate::auth::GuardedAction;
 use crate::counters::bump;
 use crate::http::authorize::{authorize, refuse_web_pages};
@@ -36,12 +38,6 @@ pub(super) struct Push {
     action: Result<PushAction, PushError>,
 }
 
-/// Whether a push may be asking if it must send a blob. No remembered answer will do then.
-pub(in crate::http) fn may_check_blob(parts: &Parts) -> bool {
-    let path = parts.uri.path();
-    parts.method == Method::HEAD && path.starts_with("/v2/") && path.contains("/blobs/")
-}
-
 impl Push {
     /// `None` leaves the request to the mirror, which refuses all writes.
     pub(super) fn classify(route: &Arc<Route>, parts: &Parts) -> Option<Self> {
@@ -55,43 +51,28 @@ impl Push {
         route.reserves(&repository).then_some(Self { repository, action })
     }
 
-    /// The blob that the request only reads.
-    pub(super) fn blob_to_read(&self) -> Option<&Digest> {
-        match &self.action {
-            Ok(PushAction::ReadBlob(digest)) => Some(digest),
+    /// Whether pulls make this request too.
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.action, Ok(PushAction::ReadBlob(_) | PushAction::CheckManifest(_)))
+    }
+
+    /// Returns `None` if the mirror's answer to a [read](Self::is_read) will do.
+    pub(super) async fn prepare_read(
+        self,
+        (exchange, proxy, route): (&Exchange, &Arc<Proxy>, &Route),
+        parts: &Parts,
+    ) -> Option<ReadAnswer> {
+        let call = PushCall::new(exchange, proxy, route, parts, &self.repository);
+        let may_push = self.check_right(exchange, route, parts).is_ok();
+        let reads = Reads { node: exchange.node(), call: &call, parts, may_push };
+        match self.action.ok()? {
+            PushAction::ReadBlob(digest) => reads.blob(digest).await,
+            PushAction::CheckManifest(reference) => reads.manifest(reference).await,
             _ => None,
         }
     }
 
-    /// Prepares the read of a blob. Returns whether the client gets it although no record may list it.
-    pub(super) async fn prepare_read(
-        &self,
-        (exchange, proxy, route): (&Exchange, &Arc<Proxy>, &Route),
-        parts: &Parts,
-        digest: Digest,
-    ) -> bool {
-        let may_push = self.check_right(exchange, route, parts).is_ok();
-        let is_command =
-            parts.headers.contains_key(CACHE_CONTROL) || parts.headers.contains_key(WARM_HEADER);
-        let is_check = parts.method == Method::HEAD && !is_command;
-        let call = PushCall::new(exchange, proxy, route, parts, &self.repository);
-        if !is_check && (!may_push || call.is_published(&digest)) {
-            return false;
-        }
-        let lookup = call.run(move |_, target| {
-            Box::pin(async move {
-                match (may_push, is_check) {
-                    (true, true) => target.promise_blob(&digest).await,
-                    (true, false) => target.has_blob(&digest).await,
-                    (false, _) => target.promise_if_published(&digest).await.map(|()| false),
-                }
-            })
-        });
-        // Pulls must go on while the ledger takes no change. A push learns the reason from its next write.
-        lookup.await.unwrap_or(false)
-    }
-
-    /// Answers any request but the read of a blob.
+    /// Answers any request but a read.
     pub(super) async fn handle(
         self,
         (exchange, proxy, route): (&Arc<Exchange>, &Arc<Proxy>, Arc<Route>),
@@ -120,7 +101,9 @@ impl Push {
                     authorize(exchange.node(), &parts.headers, GuardedAction::Purge)?;
                     delete_manifest(&call, reference).await
                 }
-                PushAction::ReadBlob(_) => Err(Problem::not_found().into()),
+                PushAction::ReadBlob(_) | PushAction::CheckManifest(_) => {
+                    Err(Problem::not_found().into())
+                }
             }
         };
         outcome.await.unwrap_or_else(Refusal::into_response)
