@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use straightway_artifacts::KeepError;
 use straightway_artifacts::commands::PruneRequest;
+use straightway_ledger::{LEASE_TTL, LedgerError};
 use straightway_mirrors::push::Reference;
 use straightway_testing::{Random, rounds};
 
 use self::client::{Client, Form, Push};
 use self::model::Model;
+use crate::cluster::link::LOG_TIMEOUT;
 use crate::node::commands::CommandResult;
 use crate::node::pushes::PushStep;
 use crate::node::start::Node;
@@ -24,6 +26,7 @@ use crate::scenario::{Activation, CatchUp, Pick, Setup, Variety};
 use crate::site::{Site, TASK_LIMIT};
 use crate::world::builds::{Artifact, BUILDS, IMAGE, digest_of};
 use crate::world::time::Task;
+use crate::world::wall_clock;
 use crate::{offline_site, search_with};
 
 /// Longer than a blob waits for its manifest.
@@ -232,16 +235,17 @@ impl Run {
     ) -> Result<(), Violation> {
         let before = self.model.clone();
         let mut client = self.push_all_but(push, distance)?;
+        let began = wall_clock::simulated();
         let outcome = match events {
             Some(events) => self.overtake(&mut client, events, event)?,
             None => self.cause(event).map(|()| Ok(()))?,
         };
+        let standstill = events.map(|_| wall_clock::simulated().saturating_sub(began));
         let outcome = outcome.and_then(|()| client.send_all_but(self, 0));
-        // A removal by name takes a platform that an index in flight shares, and a kill the only copy of a new blob. A request that
-        // stands still may outlast its wait for the log.
+        // A removal by name takes a platform that an index in flight shares, and a kill the only copy of a new blob.
         if let Err(error) = &outcome
             && !matches!(event, Event::Kill(_) | Event::Delete(..))
-            && !(events.is_some() && matches!(error, KeepError::Cluster(_)))
+            && !standstill.is_some_and(|time| has_timed_out(error, time))
         {
             return Err(unsound(error));
         }
@@ -260,11 +264,23 @@ impl Run {
             Event::Delete(pick, artifact) => self.delete(pick, artifact, events.is_some())?,
             _ => {}
         }
-        let is_served =
-            |reference: &str| self.download(0, &format!("manifests/{reference}")).is_ok();
         let other = if let Event::Push(other) = event { other } else { push };
-        self.model = self.model.without_doubts(&before, [push, other], is_served);
+        self.model = self.without_doubts(&self.model, &before, [push, other]);
+        // If the push has come first, its tag may have spared a build from the retention of the other one.
+        if events.is_some() && matches!(event, Event::Push(_)) && self.check().is_err() {
+            let mut model = before.clone();
+            for push in [push, other, push] {
+                model.add(push);
+            }
+            self.model = self.without_doubts(&model, &before, [push, other]);
+        }
         Ok(())
+    }
+
+    fn without_doubts(&self, model: &Model, before: &Model, pushes: [Push; 2]) -> Model {
+        model.without_doubts(before, pushes, |name| {
+            self.download(0, &format!("manifests/{name}")).is_ok()
+        })
     }
 
     /// Causes `event` while the next request of `client` stands still. Returns the outcome of that request.
@@ -442,6 +458,15 @@ impl Run {
     fn end<T>(&self, task: Task<CommandResult<T>>) -> Result<T, Violation> {
         let result = self.site.finish(task);
         result.ok_or_else(|| unsound(&"a command does not end"))?.map_err(|error| unsound(&error))
+    }
+}
+
+/// Whether a request that has stood still for this `time` has outlasted its wait for the log, or its lease.
+fn has_timed_out(error: &KeepError, time: Duration) -> bool {
+    match error {
+        KeepError::Cluster(_) => time >= LOG_TIMEOUT,
+        KeepError::Ledger(LedgerError::LeaseEnded) => time >= LEASE_TTL,
+        _ => false,
     }
 }
 

@@ -28,7 +28,7 @@ use crate::world::time::{delay, expect_cache_work};
 /// The default of `--copies`.
 pub(crate) const COPIES: usize = 3;
 /// How long a change of the log waits for a majority.
-const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_MAJORITY: ClusterError = ClusterError::Busy { what: "the simulated log" };
 
 /// Chooses what happens to each message between members.
