@@ -266,11 +266,17 @@ impl Run {
         }
         let other = if let Event::Push(other) = event { other } else { push };
         self.model = self.without_doubts(&self.model, &before, [push, other]);
-        // If the push has come first, its tag may have spared a build from the retention of the other one.
-        if events.is_some() && matches!(event, Event::Push(_)) && self.check().is_err() {
+        // A tag that spares its build also decides which other builds are removed, so either may have come first.
+        if events.is_some() && self.check().is_err() {
             let mut model = before.clone();
-            for push in [push, other, push] {
-                model.add(push);
+            match event {
+                Event::Push(_) => [push, other, push].into_iter().for_each(|push| model.add(push)),
+                Event::Prune(_) => {
+                    model.retain(1);
+                    model.add(push);
+                    model.retain(1);
+                }
+                _ => return Ok(()),
             }
             self.model = self.without_doubts(&model, &before, [push, other]);
         }
