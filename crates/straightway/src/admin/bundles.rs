@@ -42,6 +42,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 /// An [`Importer::Writer`] needs one of these too, so that it cannot keep admins from their transfers.
 static WRITER_PERMITS: Semaphore = Semaphore::const_new(6);
+/// How long a transfer waits for each of its permits. A command waits half an hour for the answer.
+const QUEUE_TIMEOUT: Duration = Duration::from_mins(14);
 
 /// Maximum number of artifact versions listed in a message to the user.
 pub(super) const MAX_LISTED_VERSIONS: usize = 50;
@@ -120,9 +122,12 @@ async fn store(
     body: &mut Incoming,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    let (proxy, mut operator, permit) = admit(node, head)?;
-    let writer_permit =
-        matches!(importer, Importer::Writer(_)).then(|| acquire(&WRITER_PERMITS)).transpose()?;
+    // This one comes first, so that no waiting writer holds a turn of the admins.
+    let writer_permit = match importer {
+        Importer::Writer(_) => Some(acquire(&WRITER_PERMITS).await?),
+        Importer::Admin | Importer::RemoteAdmin => None,
+    };
+    let (proxy, mut operator, permit) = admit(node, head).await?;
     let mut mode = ImportMode::Artifacts;
     let mut keep_time = None;
     let mut unit_warning = None;
@@ -333,19 +338,19 @@ fn format_versions(versions: &BTreeSet<String>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Checks that an import or export may start, and acquires a concurrency permit.
-pub(super) fn admit<'a>(
+/// Checks that an import or export may start, and waits for its turn.
+pub(super) async fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxy().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
-    Ok((proxy, operator_of(node, &head.headers), acquire(&TRANSFER_PERMITS)?))
+    Ok((proxy, operator_of(node, &head.headers), acquire(&TRANSFER_PERMITS).await?))
 }
 
-fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, Problem> {
-    let busy_error = |_| Problem::busy("too many imports and exports are running; try again later");
-    permits.try_acquire().map_err(busy_error)
+async fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, Problem> {
+    let permit = timeout(QUEUE_TIMEOUT, permits.acquire()).await.ok().and_then(Result::ok);
+    permit.ok_or_else(|| Problem::busy("too many imports and exports are running; try again later"))
 }
 
 /// Builds the identity (host and token) with which an admin command reads stored files.

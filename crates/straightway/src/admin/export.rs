@@ -47,7 +47,8 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<AdminBody>, Problem> {
     let (head, body) = request.into_parts();
-    let (proxy, mut operator, permit) = admit(node, &head)?;
+    let (proxy, mut operator, permit) =
+        with_keepalive(&head.extensions, admit(node, &head)).await?;
     let _long_request_permit = match body.size_hint().upper() {
         Some(..=MAX_SHORT_REQUEST_BYTES) => None,
         _ => Some(with_keepalive(&head.extensions, LONG_REQUEST_LOCK.acquire()).await),

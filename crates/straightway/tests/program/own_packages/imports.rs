@@ -1,7 +1,9 @@
 //! `import FILE...`
 use std::fs;
+use std::io::Write as _;
 
 use serde_json::json;
+use straightway_testing::http::Client;
 
 use super::archives::{tarball, wheel};
 use super::packing::tar_gz_of;
@@ -90,5 +92,29 @@ fn one_wheel_under_several_names_is_restored_under_each() {
             assert!(page.text().contains(name), "{bundles:?}: {}", page.text());
             assert_eq!(other_site.get(&format!("/pypi/packages/{name}")).body, bytes);
         }
+    }
+}
+
+#[test]
+fn more_imports_than_may_run_at_once_all_wait_for_their_turn() {
+    let site = Site::start("");
+    let file = save(&site, wheel("acme-tools", "1.0", "py3-none-any", b""));
+    site.run(&["import", &file]).unwrap();
+    site.run(&["export", "--kept", "-o", "bundle.tar"]).unwrap();
+    let bundle = fs::read(site.folder.path().join("bundle.tar")).unwrap();
+    let len = bundle.len().to_string();
+    let begin = |_| {
+        let mut client = Client::connect(site.node.admin).unwrap();
+        client.send("POST", "/api/import", &[("content-length", &len)], None).unwrap();
+        client
+    };
+    let mut clients: Vec<_> = (0..20).map(begin).collect();
+    // The node has seen those heads by the time that it answers this.
+    site.run(&["ls"]).unwrap();
+    for client in &mut clients {
+        client.stream.get_mut().write_all(&bundle).unwrap();
+    }
+    for mut client in clients {
+        assert_eq!(client.answer("POST").unwrap().status, 200);
     }
 }
