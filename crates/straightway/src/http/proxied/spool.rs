@@ -27,17 +27,15 @@ use crate::http::request_body::RequestBody;
 use crate::state::NodeState;
 use crate::state::disk_space::{DiskSpace, SPOOL_RESERVE_BYTES};
 
-/// The limits for clients that may publish. Each upload takes a thread while it is read.
-pub(super) static PUBLISHERS: SpoolLimits =
-    SpoolLimits { permits: Semaphore::const_new(4), max_bytes: 8 << 30 };
-/// The limits for clients that only have a login for the service, which the node cannot check.
-pub(super) static OTHERS: SpoolLimits =
-    SpoolLimits { permits: Semaphore::const_new(2), max_bytes: 1 << 30 };
-/// The limits for the blobs of pushes. Docker sends five at once, and only the room limits their length.
-pub(super) static PUSHES: SpoolLimits =
-    SpoolLimits { permits: Semaphore::const_new(32), max_bytes: u64::MAX };
+/// The turns of clients that may publish. Each upload takes a thread and up to 3 MiB while it arrives, however slowly.
+static TURNS: Semaphore = Semaphore::const_new(32);
+/// The turns of their short uploads, which no long one may hold up.
+static SHORT_TURNS: Semaphore = Semaphore::const_new(64);
+/// The turns of [`Uploader::Stranger`].
+static STRANGERS_TURNS: Semaphore = Semaphore::const_new(2);
+const MAX_SHORT_BYTES: u64 = 1 << 20;
 /// How long an upload waits for its turn. Clients repeat a refused one at once, or not at all.
-const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
+const QUEUE_TIMEOUT: Duration = Duration::from_mins(15);
 const CHUNK_BYTES: usize = 512 << 10;
 pub(super) const MAX_QUEUED_CHUNKS: usize = 4;
 /// Frames of 16 or 32 KiB go to the next thread in batches of this size, because waking it for each one costs as much as receiving it.
@@ -45,9 +43,15 @@ const BATCH_BYTES: u64 = 512 << 10;
 /// A shorter frame counts as this long, because it may keep a whole read buffer allocated.
 const MIN_FRAME_BYTES: u64 = 8 << 10;
 
-pub(super) struct SpoolLimits {
-    permits: Semaphore,
-    max_bytes: u64,
+/// Who sends an upload, which decides its limits.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Uploader {
+    /// A client that may publish packages.
+    Publisher,
+    /// A client that may push. Only the room limits the length of its blobs.
+    Pusher,
+    /// A client that only has a login for the service, which the node cannot check.
+    Stranger,
 }
 
 /// The right to hold one upload.
@@ -80,16 +84,21 @@ impl Spool {
     pub(super) async fn admit(
         node: &NodeState,
         body: &RequestBody,
-        limits: &'static SpoolLimits,
+        uploader: Uploader,
     ) -> Result<Self, Problem> {
-        let SpoolLimits { permits, max_bytes } = limits;
-        let max_bytes = *max_bytes;
+        let is_short = body.size_hint().upper().is_some_and(|len| len <= MAX_SHORT_BYTES);
+        let turns = if is_short { &SHORT_TURNS } else { &TURNS };
+        let (turns, max_bytes) = match uploader {
+            Uploader::Publisher => (turns, 8 << 30),
+            Uploader::Pusher => (turns, u64::MAX),
+            Uploader::Stranger => (&STRANGERS_TURNS, 1 << 30),
+        };
         let announced_bytes = body.size_hint().lower();
         let folder = node.storage.data_dir().to_owned();
         if announced_bytes > max_bytes {
             return Err(too_large(max_bytes));
         }
-        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, permits.acquire()).await else {
+        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, turns.acquire()).await else {
             return Err(Problem::busy("too many uploads are running; try again later"));
         };
         Ok(Self { folder, max_bytes, permit })
@@ -318,7 +327,7 @@ mod tests {
     #[tokio::test]
     async fn bytes_that_have_changed_in_the_file_never_reach_their_full_length() {
         for is_damaged in [false, true] {
-            let permit = PUSHES.permits.acquire().await.unwrap();
+            let permit = TURNS.acquire().await.unwrap();
             let mut writer = SpoolWriter::new(tempfile::tempfile().unwrap(), permit);
             writer.write_all(&vec![1; CHUNK_BYTES + 10]).unwrap();
             let bytes = writer.finish().unwrap();

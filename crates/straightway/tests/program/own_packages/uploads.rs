@@ -1,5 +1,5 @@
 //! Uploads on the data listener.
-use straightway_testing::http::Answer;
+use straightway_testing::http::{Answer, Client};
 
 use super::archives::{tarball, wheel};
 use super::packing::{FORM_TYPE, form_of, npm_document};
@@ -203,4 +203,23 @@ fn an_index_without_own_versions_passes_on_any_form() {
     assert_eq!(send(&site, "PUT /npm/@acme%2fui", "writer", &[], &document).status, 200);
     site.edit_settings(|settings| settings.replace("own_names", "#"));
     assert_eq!(post(&site, "/pypi/legacy/", "mine", b"no upload of a wheel").status, 202);
+}
+
+/// Sends the head of a form with `len` bytes. Returns once the node has begun to read it.
+fn begin_form(site: &Site, len: usize) -> Client {
+    let mut client = site.node.client();
+    let len = len.to_string();
+    let headers =
+        [("content-type", FORM_TYPE), ("content-length", &len), ("expect", "100-continue")];
+    client.send("POST", "/pypi/", &headers, None).unwrap();
+    assert_eq!(client.answer("POST").unwrap().status, 100);
+    client
+}
+
+#[test]
+fn slow_uploads_hold_up_no_small_one() {
+    let site = Site::start("");
+    let lens = [[2 << 20; 32], [1000; 32]].concat();
+    let _slow: Vec<_> = lens.into_iter().map(|len| begin_form(&site, len)).collect();
+    assert_eq!(post(&site, "/pypi/", "", &form("acme-tools", "1", b"")).status, 200);
 }

@@ -23,7 +23,7 @@ use straightway_proxy::{Proxy, Route, UploadedNames};
 use self::rights::UploadRights;
 use super::reply::respond;
 use super::request::build_request;
-use super::spool::{self, Spool, SpoolWriter, SpooledRange};
+use super::spool::{Spool, SpoolWriter, SpooledRange, Uploader};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
@@ -123,8 +123,8 @@ async fn receive(
         PackageWrite::Upload(name) => rights.check_name(name)?,
         PackageWrite::Form => rights.check_any()?,
     }
-    let limits = if rights.may_publish() { &spool::PUBLISHERS } else { &spool::OTHERS };
-    let spool = Spool::admit(exchange.node(), &body, limits).await?;
+    let uploader = if rights.may_publish() { Uploader::Publisher } else { Uploader::Stranger };
+    let spool = Spool::admit(exchange.node(), &body, uploader).await?;
     let content_type = content_type(parts).to_owned();
     let read = move |body: &mut dyn BufRead, spool: SpoolWriter| {
         read_upload(uploads, write.name(), &content_type, &rights, body, spool)

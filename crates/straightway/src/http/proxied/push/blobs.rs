@@ -24,7 +24,7 @@ use crate::http::admission::check_read_access;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
-use crate::http::proxied::spool::{self, Spool, SpoolWriter, SpooledRange};
+use crate::http::proxied::spool::{self, Spool, SpoolWriter, SpooledRange, Uploader};
 use crate::http::request_body::RequestBody;
 
 /// How long the rest of a refused blob is read.
@@ -97,7 +97,7 @@ impl BlobRequests<'_> {
             let (bytes, computed) = self.spool(body).await?;
             return store((bytes, Some(computed))).await.map(|()| created);
         };
-        let _turn = Spool::admit(self.exchange.node(), &body, &spool::PUSHES).await?;
+        let _turn = Spool::admit(self.exchange.node(), &body, Uploader::Pusher).await?;
         let (sender, mut batches) = mpsc::channel(spool::MAX_QUEUED_CHUNKS);
         let stream =
             stream::poll_fn(move |cx| batches.poll_recv(cx)).flat_map(stream::iter).map(Ok).boxed();
@@ -123,7 +123,7 @@ impl BlobRequests<'_> {
     }
 
     async fn spool(&self, body: RequestBody) -> Result<(PushedBytes<'static>, Digest), Problem> {
-        let spool = Spool::admit(self.exchange.node(), &body, &spool::PUSHES).await?;
+        let spool = Spool::admit(self.exchange.node(), &body, Uploader::Pusher).await?;
         let copy = |body: &mut dyn BufRead, writer| Ok(copy_and_hash(body, writer)?);
         let (bytes, digest) = spool.fill(self.exchange, body, copy).await?;
         let len = bytes.len();
