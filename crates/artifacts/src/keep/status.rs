@@ -1,5 +1,6 @@
 //! [`KeepStatus`]: what is kept, and what is wrong with it, for listings and for health.
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tokio::time::timeout;
 use super::losses::KnownLosses;
 use super::messages::{KeepList, KeepLoss, KeepSummary, ReplicaShortage};
 use super::replicas::Replicator;
-use super::room::KeepRoom;
+use super::room::{KeepRoom, Remainder};
 use super::scrub::Scrubber;
 use super::versions::KeptVersions;
 use super::views::{items_kept_as, summaries, summary};
@@ -40,6 +41,21 @@ impl KeepStatus {
     /// Whether [`Self::losses`] may have a name that begins with `prefix`. Allocates nothing.
     pub fn may_have_loss(&self, prefix: &str) -> bool {
         self.losses.has_any_below(prefix)
+    }
+
+    /// Returns the bytes that can be kept at most, if a file with a length among `lens` neither fits nor may be an own one already.
+    pub fn room_if_exceeded(&self, lens: &RangeInclusive<u64>) -> Option<u64> {
+        let Remainder { free, limit } = self.room().bytes;
+        // What a cluster has free is known only as of its last placement.
+        let room = if self.replicator.is_some() { limit } else { free };
+        if limit == 0 || *lens.start() <= room {
+            return None;
+        }
+        let ledger = self.ledger.read();
+        let own_items = ledger.items().filter(|(_, item)| item.is_own());
+        let is_repeat =
+            own_items.flat_map(|(_, item)| item.files()).any(|it| lens.contains(&it.bytes));
+        (!is_repeat).then_some(room)
     }
 
     /// Returns the name of each keep (a named set of files protected from eviction) that has too few replicas, with details of the

@@ -34,6 +34,7 @@ static SHORT_TURNS: Semaphore = Semaphore::const_new(64);
 /// The turns of [`Uploader::Stranger`].
 static STRANGERS_TURNS: Semaphore = Semaphore::const_new(2);
 const MAX_SHORT_BYTES: u64 = 1 << 20;
+pub(super) const MAX_PACKAGE_BYTES: u64 = 8 << 30;
 /// How long an upload waits for its turn. Clients repeat a refused one at once, or not at all.
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(15);
 const CHUNK_BYTES: usize = 512 << 10;
@@ -89,7 +90,7 @@ impl Spool {
         let is_short = body.size_hint().upper().is_some_and(|len| len <= MAX_SHORT_BYTES);
         let turns = if is_short { &SHORT_TURNS } else { &TURNS };
         let (turns, max_bytes) = match uploader {
-            Uploader::Publisher => (turns, 8 << 30),
+            Uploader::Publisher => (turns, MAX_PACKAGE_BYTES),
             Uploader::Pusher => (turns, u64::MAX),
             Uploader::Stranger => (&STRANGERS_TURNS, 1 << 30),
         };

@@ -1,4 +1,6 @@
 //! Uploads on the data listener.
+use std::io::Write as _;
+
 use straightway_testing::http::{Answer, Client};
 
 use super::archives::{tarball, wheel};
@@ -222,4 +224,24 @@ fn slow_uploads_hold_up_no_small_one() {
     let lens = [[2 << 20; 32], [1000; 32]].concat();
     let _slow: Vec<_> = lens.into_iter().map(|len| begin_form(&site, len)).collect();
     assert_eq!(post(&site, "/pypi/", "", &form("acme-tools", "1", b"")).status, 200);
+}
+
+#[test]
+fn an_upload_that_cannot_fit_is_refused_at_its_beginning_unless_it_may_be_a_repeat() {
+    let site = Site::start("");
+    let [first, longer] = [("1", 30 << 20), ("2", 40 << 20)]
+        .map(|(version, len)| form("acme-tools", version, &pattern(1, len)));
+    for _ in 0..2 {
+        assert_eq!(post(&site, "/pypi/", "", &first).status, 200);
+    }
+    let mut client = begin_form(&site, longer.len());
+    client.stream.get_mut().write_all(&longer[..1 << 20]).unwrap();
+    assert_refused(&client.answer("POST").unwrap(), 507, "prune");
+    let mut client = site.node.client();
+    client.send("PUT", "/npm/@acme%2fui", &[("content-length", "100000000")], None).unwrap();
+    assert_refused(&client.answer("PUT").unwrap(), 507, "prune");
+    assert_eq!(
+        post(&site, "/pypi/", "mine", &form("public", "1", &pattern(1, 40 << 20))).status,
+        202
+    );
 }

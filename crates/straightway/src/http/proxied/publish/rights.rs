@@ -1,4 +1,4 @@
-//! [`UploadRights`]: what the headers of an upload allow, so that it is refused as early as possible.
+//! [`UploadRights`]: what the headers of an upload allow, by its token and its length, so that it is refused as early as possible.
 use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
@@ -14,6 +14,8 @@ pub(super) struct UploadRights {
     pub(super) route: Arc<Route>,
     /// Whether the client may write any path of the route. The import checks the path of the file.
     publish: Result<(), Problem>,
+    /// Whether the package may fit into the cache.
+    room: Result<(), Problem>,
     /// Whether the client may write to the service. `None` if it lacks the login that a route with `own_names` demands for that.
     pass_on: Option<Result<(), Problem>>,
 }
@@ -24,6 +26,7 @@ impl UploadRights {
         route: &Arc<Route>,
         headers: &HeaderMap,
         may_forward: Result<(), Problem>,
+        check_room: impl FnOnce() -> Result<(), Problem>,
     ) -> Self {
         let may_write = |path: &str| authorize(node, headers, GuardedAction::Write(path));
         let route_path = &route.settings.path;
@@ -40,7 +43,9 @@ impl UploadRights {
         } else {
             Some(may_forward)
         };
-        Self { route: route.clone(), publish: is_no_page.and(publish), pass_on }
+        let publish = is_no_page.and(publish);
+        let room = if publish.is_ok() { check_room() } else { Ok(()) };
+        Self { route: route.clone(), publish, room, pass_on }
     }
 
     pub(super) fn may_publish(&self) -> bool {
@@ -54,7 +59,7 @@ impl UploadRights {
 
     pub(super) fn check_name(&self, name: &str) -> Result<(), Problem> {
         if self.route.reserves(name) {
-            return self.publish.clone();
+            return self.publish.clone().and(self.room.clone());
         }
         self.pass_on.clone().unwrap_or_else(|| {
             let detail = format!(
