@@ -11,7 +11,7 @@ use super::authorize::{authorize, authorize_aliases, is_in_allow_clients};
 use super::client::ForwardedClient;
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{forwarded, health, route_choice};
+use super::{forms, forwarded, health, route_choice};
 use crate::auth::GuardedAction;
 use crate::state::NodeState;
 use straightway_proxy::{MEMBER_AUTH_HEADER, Route};
@@ -95,7 +95,11 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
     let problem = match authorize_if_private(node, parts) {
         Ok(has_token) if has_token || is_listed.is_none() => return None,
         Ok(_) => client_not_allowed_error(exchange),
-        Err(_) if is_login(node, parts) || is_relayed_hub_read(node, parts) => {
+        Err(_)
+            if is_login(node, parts)
+                || is_own_upload(node, parts)
+                || is_relayed_hub_read(node, parts) =>
+        {
             return None;
         }
         Err(problem) => problem,
@@ -120,6 +124,16 @@ fn is_login(node: &NodeState, parts: &Parts) -> bool {
     node.tokens.presented_name(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.is_whoami(&parts.method, path) || is_at_registry(&route))
+}
+
+/// Whether this is a form with one of this node's tokens for a mirror with own names. It reads nothing, and never goes on to the service.
+/// The path that the token must cover is that of its file, which only its body names.
+fn is_own_upload(node: &NodeState, parts: &Parts) -> bool {
+    parts.method == Method::POST
+        && forms::is_multipart(parts)
+        && node.tokens.presented_name(&parts.headers).is_some()
+        && route_of(node, parts)
+            .is_some_and(|route| route.has_own_names() && forms::takes_forms(&route))
 }
 
 /// Whether another cluster member sent this `GET` or `HEAD` to a model hub mirror.

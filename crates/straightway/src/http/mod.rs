@@ -18,6 +18,7 @@ mod delete;
 mod described;
 pub mod digest;
 pub(crate) mod exchange;
+mod forms;
 mod forwarded;
 mod get;
 mod health;

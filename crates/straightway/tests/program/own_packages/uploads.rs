@@ -245,3 +245,25 @@ fn an_upload_that_cannot_fit_is_refused_at_its_beginning_unless_it_may_be_a_repe
         202
     );
 }
+
+#[test]
+fn a_token_for_one_project_publishes_it_at_a_private_mirror_and_gets_nothing_else() {
+    let site = Site::start(&TOKENS.replace("/secret/", "/"));
+    assert_eq!(post(&site, "/pypi/", "narrow", &form("acme-ui", "1", b"")).status, 200);
+    for (path, login, name, status) in [
+        ("/pypi/", "narrow", "acme-b", 403),
+        ("/pypi/", "narrow", "public", 403),
+        ("/plain/", "narrow", "public", 403),
+        ("/pypi/", "reader", "acme-ui", 403),
+        ("/pypi/", "mine", "public", 401),
+    ] {
+        assert_eq!(
+            post(&site, path, login, &form(name, "2", b"")).status,
+            status,
+            "{login} {name}"
+        );
+    }
+    let search = send(&site, "POST /pypi/", "narrow", &[], b"<methodName>search</methodName>");
+    assert_eq!(search.status, 403);
+    assert_eq!(site.service.lines(), [""; 0]);
+}

@@ -8,12 +8,10 @@ use std::io::BufRead;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
-use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Extensions, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
-use straightway_mirrors::Family;
 use straightway_mirrors::package::{
     PackageError, PackageWrite, UploadReader, UploadRequest, describe_upload,
 };
@@ -27,6 +25,7 @@ use super::spool::{MAX_PACKAGE_BYTES, Spool, SpoolWriter, SpooledRange, Uploader
 use crate::config::units::human_bytes;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
+use crate::http::forms::{content_type, is_multipart, takes_forms};
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
 use crate::http::route_choice::host_of;
@@ -65,10 +64,6 @@ pub(super) fn checks_writes(node: &NodeState, route: &Route, parts: &Parts) -> b
 /// Whether the request may be `pip search`. It must be forwarded as a read, because only then does the proxy check its body.
 pub(super) fn is_search(route: &Route, parts: &Parts) -> bool {
     takes_forms(route) && route.looks_read_only(&parts.method, &parts.uri) && !is_multipart(parts)
-}
-
-fn is_multipart(parts: &Parts) -> bool {
-    content_type(parts).to_ascii_lowercase().starts_with("multipart/")
 }
 
 /// Appends the slash to a `POST` to the path of a mirror that takes forms and has own names, so that no other route gets the upload.
@@ -202,12 +197,4 @@ async fn pass_on(
     let response = proxy.forward(&request, body, extensions).await;
     let response = respond(exchange, &request, response).await?;
     response.ok_or_else(|| Problem::new(StatusCode::BAD_GATEWAY, "the service's answer is lost"))
-}
-
-fn takes_forms(route: &Route) -> bool {
-    route.family().and_then(Family::uploads).is_some_and(UploadReader::takes_forms)
-}
-
-fn content_type(parts: &Parts) -> &str {
-    parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
