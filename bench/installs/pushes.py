@@ -71,7 +71,7 @@ def push(server: Process, method: str, layer: Layer) -> None:
 
 
 @contextmanager
-def started(name: str, binary: Path, *node_flags: str) -> Iterator[Process]:
+def started(name: str, binary: Path) -> Iterator[Process]:
     """An empty server. Each push needs one, because the node holds an uploaded blob's room for an hour."""
     with socket.create_server(("127.0.0.1", 0)) as unused:
         port = unused.getsockname()[1]
@@ -81,7 +81,7 @@ def started(name: str, binary: Path, *node_flags: str) -> Iterator[Process]:
         if name == NODE:
             url = f"http://127.0.0.1:{origin.getsockname()[1]}"
             route = f'[[route]]\nmirror = "docker"\norigin = "{url}"\nown_names = ["acme/*"]\n'
-            flags = ["--size=2GiB", f"--listen={listen}", "--admin=127.0.0.1:0", *node_flags]
+            flags = ["--size=2GiB", f"--listen={listen}", "--admin=127.0.0.1:0"]
             server.start(binary, "serve", "--config", server.write("node.toml", route), *flags, ready="READY")
         else:
             start_distribution(server, http={"addr": listen})
@@ -129,8 +129,7 @@ def compare_costs(binary: Path, mib: int, rounds: int) -> None:
 
 def compare_memory(binary: Path, small_mib: int, large_mib: int) -> None:
     def peak(name: str, method: str, mib: int) -> float:
-        # The node's memory for stored bodies replaces the page cache, which does not count for the rival either.
-        with started(name, binary, "--memory=0") as server:
+        with started(name, binary) as server:
             return peak_mib(server, method, Layer(mib))
 
     print(f"\n| peak MiB by | server | {small_mib} MiB | {large_mib} MiB | large / small |\n|---|---|---|---|---|")
