@@ -42,6 +42,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
 /// An [`Importer::Writer`] needs one of these too, so that it cannot keep admins from their transfers.
 static WRITER_PERMITS: Semaphore = Semaphore::const_new(6);
+/// Limits the transfers that wait for a permit, because each takes one of the listener's connections.
+static QUEUE_PLACES: Semaphore = Semaphore::const_new(128);
 /// How long a transfer waits for each of its permits. A command waits half an hour for the answer.
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(14);
 
@@ -349,8 +351,9 @@ pub(super) async fn admit<'a>(
 }
 
 async fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, Problem> {
-    let permit = timeout(QUEUE_TIMEOUT, permits.acquire()).await.ok().and_then(Result::ok);
-    permit.ok_or_else(|| Problem::busy("too many imports and exports are running; try again later"))
+    let busy_error = || Problem::busy("too many imports and exports are running; try again later");
+    let _place = QUEUE_PLACES.try_acquire().map_err(|_| busy_error())?;
+    timeout(QUEUE_TIMEOUT, permits.acquire()).await.ok().and_then(Result::ok).ok_or_else(busy_error)
 }
 
 /// Builds the identity (host and token) with which an admin command reads stored files.

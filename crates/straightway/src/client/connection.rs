@@ -46,8 +46,8 @@ pub struct Reply {
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(1);
-/// The admin endpoints that work on each file of a repository before they respond.
-const SLOW_ENDPOINTS: [&str; 2] = ["/api/artifacts?", "/api/keeps?"];
+/// The admin endpoints that work on each file of a repository before they respond, or wait for their turn.
+const SLOW_ENDPOINTS: [&str; 3] = ["/api/artifacts?", "/api/import?", "/api/keeps?"];
 const SLOW_ENDPOINT_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Awaits `future` for up to `timeout`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not
