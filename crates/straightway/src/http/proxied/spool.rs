@@ -27,9 +27,11 @@ use crate::http::request_body::RequestBody;
 use crate::state::NodeState;
 use crate::state::disk_space::{DiskSpace, SPOOL_RESERVE_BYTES};
 
-/// The turns of clients that may publish. Each upload takes a thread and up to 3 MiB while it arrives, however slowly.
-static TURNS: Semaphore = Semaphore::const_new(32);
-/// The turns of their short uploads, which no long one may hold up.
+/// The turns of [`Uploader::Publisher`]. Each upload takes a thread and up to 3 MiB while it arrives, however slowly.
+static PUBLISHERS_TURNS: Semaphore = Semaphore::const_new(32);
+/// The turns of [`Uploader::Pusher`]. Docker sends five blobs at once.
+static PUSHERS_TURNS: Semaphore = Semaphore::const_new(32);
+/// The turns of the short uploads of both, which no long one may hold up.
 static SHORT_TURNS: Semaphore = Semaphore::const_new(64);
 /// The turns of [`Uploader::Stranger`].
 static STRANGERS_TURNS: Semaphore = Semaphore::const_new(2);
@@ -88,10 +90,10 @@ impl Spool {
         uploader: Uploader,
     ) -> Result<Self, Problem> {
         let is_short = body.size_hint().upper().is_some_and(|len| len <= MAX_SHORT_BYTES);
-        let turns = if is_short { &SHORT_TURNS } else { &TURNS };
+        let unless_short = |turns| if is_short { &SHORT_TURNS } else { turns };
         let (turns, max_bytes) = match uploader {
-            Uploader::Publisher => (turns, MAX_PACKAGE_BYTES),
-            Uploader::Pusher => (turns, u64::MAX),
+            Uploader::Publisher => (unless_short(&PUBLISHERS_TURNS), MAX_PACKAGE_BYTES),
+            Uploader::Pusher => (unless_short(&PUSHERS_TURNS), u64::MAX),
             Uploader::Stranger => (&STRANGERS_TURNS, 1 << 30),
         };
         let announced_bytes = body.size_hint().lower();
@@ -328,7 +330,7 @@ mod tests {
     #[tokio::test]
     async fn bytes_that_have_changed_in_the_file_never_reach_their_full_length() {
         for is_damaged in [false, true] {
-            let permit = TURNS.acquire().await.unwrap();
+            let permit = PUSHERS_TURNS.acquire().await.unwrap();
             let mut writer = SpoolWriter::new(tempfile::tempfile().unwrap(), permit);
             writer.write_all(&vec![1; CHUNK_BYTES + 10]).unwrap();
             let bytes = writer.finish().unwrap();
