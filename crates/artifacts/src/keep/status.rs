@@ -1,5 +1,5 @@
 //! [`KeepStatus`]: what is kept, and what is wrong with it, for listings and for health.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +43,9 @@ impl KeepStatus {
         self.losses.has_any_below(prefix)
     }
 
-    /// Returns the bytes that can be kept at most, if a file with a length among `lens` neither fits nor may be an own one already.
-    pub fn room_if_exceeded(&self, lens: &RangeInclusive<u64>) -> Option<u64> {
+    /// If a new file with a length among `lens` does not fit, returns the bytes that can be kept at most, and the own names that have such a
+    /// file already.
+    pub fn room_if_exceeded(&self, lens: &RangeInclusive<u64>) -> Option<(u64, BTreeSet<String>)> {
         let Remainder { free, limit } = self.room().bytes;
         // What a cluster has free is known only as of its last placement.
         let room = if self.replicator.is_some() { limit } else { free };
@@ -52,10 +53,13 @@ impl KeepStatus {
             return None;
         }
         let ledger = self.ledger.read();
-        let own_items = ledger.items().filter(|(_, item)| item.is_own());
-        let is_repeat =
-            own_items.flat_map(|(_, item)| item.files()).any(|it| lens.contains(&it.bytes));
-        (!is_repeat).then_some(room)
+        let similar = ledger.items().filter(|(_, item)| {
+            item.is_own() && item.files().any(|file| lens.contains(&file.bytes))
+        });
+        Some((
+            room,
+            similar.filter_map(|(id, _)| Some(id.repository()?.name.to_string())).collect(),
+        ))
     }
 
     /// Returns the name of each keep (a named set of files protected from eviction) that has too few replicas, with details of the

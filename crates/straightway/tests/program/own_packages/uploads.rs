@@ -229,14 +229,16 @@ fn slow_uploads_hold_up_no_small_one() {
 #[test]
 fn an_upload_that_cannot_fit_is_refused_at_its_beginning_unless_it_may_be_a_repeat() {
     let site = Site::start("");
-    let [first, longer] = [("1", 30 << 20), ("2", 40 << 20)]
-        .map(|(version, len)| form("acme-tools", version, &pattern(1, len)));
+    let [first, longer, other] = [("acme-tools", 36), ("acme-tools", 46), ("acme-other", 36)]
+        .map(|(name, mib)| form(name, &mib.to_string(), &pattern(1, mib << 20)));
     for _ in 0..2 {
         assert_eq!(post(&site, "/pypi/", "", &first).status, 200);
     }
-    let mut client = begin_form(&site, longer.len());
-    client.stream.get_mut().write_all(&longer[..1 << 20]).unwrap();
-    assert_refused(&client.answer("POST").unwrap(), 507, "prune");
+    for body in [longer, other] {
+        let mut client = begin_form(&site, body.len());
+        client.stream.get_mut().write_all(&body[..1 << 20]).unwrap();
+        assert_refused(&client.answer("POST").unwrap(), 507, "prune");
+    }
     let mut client = site.node.client();
     client.send("PUT", "/npm/@acme%2fui", &[("content-length", "100000000")], None).unwrap();
     assert_refused(&client.answer("PUT").unwrap(), 507, "prune");

@@ -1,6 +1,7 @@
 //! Uploads of packages at a route with own names: publishes those of reserved names, and decides which others go on to the service.
 mod answer;
 mod rights;
+mod room;
 mod store;
 
 use std::collections::BTreeSet;
@@ -19,10 +20,10 @@ use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::{Proxy, Route, UploadedNames};
 
 use self::rights::UploadRights;
+use self::room::LackOfRoom;
 use super::reply::respond;
 use super::request::build_request;
-use super::spool::{MAX_PACKAGE_BYTES, Spool, SpoolWriter, SpooledRange, Uploader};
-use crate::config::units::human_bytes;
+use super::spool::{Spool, SpoolWriter, SpooledRange, Uploader};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::forms::{content_type, is_multipart, takes_forms};
@@ -30,9 +31,6 @@ use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
 use crate::http::route_choice::host_of;
 use crate::state::NodeState;
-
-/// What an upload is taken to have at most beside its archive.
-const MAX_DESCRIPTION_BYTES: u64 = 2 << 20;
 
 /// What becomes of a received body.
 enum Received {
@@ -96,7 +94,7 @@ pub(super) async fn handle(
     }
 
     let outcome = async {
-        let room = || check_room(exchange.node(), uploads, body.size_hint().lower());
+        let room = || LackOfRoom::find(exchange.node(), uploads, body.size_hint().lower());
         let rights = UploadRights::new(exchange.node(), &route, &parts.headers, may_forward, room);
         match receive(exchange, &parts, body, (uploads, write), rights).await? {
             Received::Package(package, archive) => {
@@ -109,24 +107,6 @@ pub(super) async fn handle(
         }
     };
     outcome.await.unwrap_or_else(|problem| answer::refused(problem, uploads.takes_forms()))
-}
-
-/// Fails if a body of `len` bytes holds a package that cannot be kept.
-fn check_room(node: &NodeState, uploads: &dyn UploadReader, len: u64) -> Result<(), Problem> {
-    if len > MAX_PACKAGE_BYTES {
-        // No room would help, and the spool says so.
-        return Ok(());
-    }
-    // The other uploads have their archive in Base64.
-    let max_len = if uploads.takes_forms() { len } else { len / 4 * 3 };
-    let lens = max_len.saturating_sub(MAX_DESCRIPTION_BYTES)..=max_len;
-    let Some(room) = node.artifacts.keeps.status.room_if_exceeded(&lens) else { return Ok(()) };
-    let detail = format!(
-        "the package has about {}, but the node can keep at most {} more; remove old versions with straightway prune or rm, or raise --size",
-        human_bytes(max_len),
-        human_bytes(room)
-    );
-    Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
 }
 
 async fn receive(

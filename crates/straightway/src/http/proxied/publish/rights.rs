@@ -5,6 +5,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use straightway_proxy::Route;
 
+use super::room::LackOfRoom;
 use crate::auth::GuardedAction;
 use crate::http::authorize::{authorize, refuse_web_pages};
 use crate::http::problem::Problem;
@@ -14,8 +15,7 @@ pub(super) struct UploadRights {
     pub(super) route: Arc<Route>,
     /// Whether the client may write any path of the route. The import checks the path of the file.
     publish: Result<(), Problem>,
-    /// Whether the package may fit into the cache.
-    room: Result<(), Problem>,
+    lack_of_room: Option<LackOfRoom>,
     /// Whether the client may write to the service. `None` if it lacks the login that a route with `own_names` demands for that.
     pass_on: Option<Result<(), Problem>>,
 }
@@ -26,7 +26,7 @@ impl UploadRights {
         route: &Arc<Route>,
         headers: &HeaderMap,
         may_forward: Result<(), Problem>,
-        check_room: impl FnOnce() -> Result<(), Problem>,
+        check_room: impl FnOnce() -> Option<LackOfRoom>,
     ) -> Self {
         let may_write = |path: &str| authorize(node, headers, GuardedAction::Write(path));
         let route_path = &route.settings.path;
@@ -44,8 +44,8 @@ impl UploadRights {
             Some(may_forward)
         };
         let publish = is_no_page.and(publish);
-        let room = if publish.is_ok() { check_room() } else { Ok(()) };
-        Self { route: route.clone(), publish, room, pass_on }
+        let lack_of_room = if publish.is_ok() { check_room() } else { None };
+        Self { route: route.clone(), publish, lack_of_room, pass_on }
     }
 
     pub(super) fn may_publish(&self) -> bool {
@@ -59,7 +59,8 @@ impl UploadRights {
 
     pub(super) fn check_name(&self, name: &str) -> Result<(), Problem> {
         if self.route.reserves(name) {
-            return self.publish.clone().and(self.room.clone());
+            self.publish.clone()?;
+            return self.lack_of_room.as_ref().map_or(Ok(()), |lack| lack.check_name(name));
         }
         self.pass_on.clone().unwrap_or_else(|| {
             let detail = format!(
