@@ -205,7 +205,7 @@ impl Drop for ResponseUpload<'_> {
 impl ResponseStore {
     /// Returns a view that waits for a slow disk. An import would otherwise fail if it began a slice while the write of another one lasts.
     ///
-    /// Its bodies go only to the disk. Nobody reads them yet, and new memory for each byte would cost half as much again as storing it.
+    /// Its bodies go only to the disk. No client reads them yet, and new memory for each byte would cost half as much again as storing it.
     pub(crate) fn for_import(&self) -> Self {
         let mut store = self.uncounted();
         store.cache.object_timeout = SLOW_DISK_TIMEOUT;
