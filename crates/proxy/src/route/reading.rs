@@ -75,7 +75,7 @@ pub fn is_literal(path: &str, prefix_len: usize) -> bool {
             && bytes
                 .get(offset + 1..offset + 3)
                 .is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
-        let decoded = percent_decode(&bytes[offset..]).next().filter(|_| is_escape);
+        let decoded = if is_escape { percent_decode(&bytes[offset..]).next() } else { None };
         let (byte, width) = decoded.map_or((byte, 1), |decoded| (decoded, 3));
         let is_ambiguous =
             width > 1 || matches!(byte, b'%' | b'\\' | b';') || byte == b'/' && dots == Some(0);
