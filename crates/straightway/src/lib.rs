@@ -17,6 +17,7 @@ pub mod bench;
 mod certificate;
 pub mod cli;
 pub mod client;
+mod client_script;
 pub mod config;
 pub mod counters;
 mod deliveries;

@@ -1,6 +1,5 @@
 //! `env`: prints the settings of all clients as a script for a POSIX shell.
 mod login_file;
-mod script;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
-use self::script::Script;
 use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners::build_client;
@@ -17,6 +15,7 @@ use super::output::{escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
 use crate::certificate::is_self_issued;
 use crate::client::{Client, ClientError};
+use crate::client_script::Script;
 use crate::config::options::ConfigError;
 use crate::config::secret_text::node_token;
 use crate::config::settings::Secret;

@@ -1,16 +1,16 @@
-//! [`Script`]: the variables and comments that `env` prints.
+//! [`Script`]: the variables and comments that `env` prints, and that the dashboard shows.
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use straightway_mirrors::{ClientSetting, ClientToken, LoginFile, Preset, find_preset};
 
-use crate::cli::output::escape_controls;
 use crate::config::settings::Secret;
 use crate::mirror_list::ReadableMirror;
+use crate::shown::escape_controls;
 
 /// The settings of all clients. This is also the output of `--json`.
 #[derive(Default, Serialize)]
-pub(super) struct Script {
+pub(crate) struct Script {
     variables: BTreeMap<&'static str, String>,
     /// The settings that the user has to make. They never contain the token.
     comments: Vec<String>,
@@ -19,7 +19,7 @@ pub(super) struct Script {
 }
 
 impl Script {
-    pub(super) fn new(
+    pub(crate) fn new(
         mirrors: &[ReadableMirror],
         token: Option<&Secret>,
         ca_file: Option<&str>,
@@ -47,17 +47,17 @@ impl Script {
         script
     }
 
-    pub(super) fn set(&mut self, name: &'static str, value: String) {
+    pub(crate) fn set(&mut self, name: &'static str, value: String) {
         self.variables.insert(name, value);
     }
 
     /// Takes the files that the clients of mirrors with a token need.
-    pub(super) fn take_login_files(&mut self) -> Vec<LoginFile> {
+    pub(crate) fn take_login_files(&mut self) -> Vec<LoginFile> {
         std::mem::take(&mut self.login_files)
     }
 
     /// The lines for a shell. `eval $(...)` without quotes joins them, so each command ends with a semicolon, and all comments come last.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let exports = self
             .variables
             .iter()
