@@ -130,6 +130,9 @@ pub struct Client<'a> {
     pub node: &'a str,
 }
 
+/// Finds the repositories that the JSON of a write names.
+pub(crate) type BodyNames = fn(&serde_json::Value) -> Vec<String>;
+
 /// The rules for mirroring one kind of upstream service, such as PyPI. All paths are percent-encoded.
 pub trait Preset: fmt::Debug + Sync {
     /// Returns the preset's static properties.
@@ -208,6 +211,11 @@ pub trait Preset: fmt::Debug + Sync {
     /// `library/alpine`. If an access rule denies any of these repositories, the request is rejected.
     fn other_repositories(&self, _location: &UpstreamLocation) -> Vec<String> {
         Vec::new()
+    }
+
+    /// If a write to the percent-decoded `path` names repositories in its JSON, returns what finds them there.
+    fn names_in_body(&self, _path: &str) -> Option<BodyNames> {
+        None
     }
 
     /// Returns what a request may bring besides its [subject](Self::subject), such as a file of a repository that lies below a folder of the
@@ -465,7 +473,8 @@ impl PartialEq for dyn Preset {
 impl Eq for dyn Preset {}
 
 impl UpstreamLocation {
-    pub(crate) fn from_path(path: &str, query: Option<&str>) -> Self {
+    /// The place of `path` below a mirror: at the origin, or after `-/HOST/` at that host.
+    pub fn from_path(path: &str, query: Option<&str>) -> Self {
         let host_and_path = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
         let host_and_path = host_and_path.and_then(|(host, path)| Some((parse_host(host)?, path)));
         let (host, path) = host_and_path.map_or((None, path), |(host, path)| (Some(host), path));

@@ -12,14 +12,12 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use serde_json::{Value, json};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_mirrors::record::RecordKind;
-use straightway_mirrors::{Family, ReadOnlyPost};
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -33,15 +31,9 @@ use crate::mirror::entries::StepSource;
 use crate::mirror::hub::{
     CommitPins, DocumentError, PageSpanCache, StoredFileFilter, XetService, xet_request,
 };
-use crate::mirror::kept::UNREADABLE_AUDIT_MESSAGE;
-use crate::mirror::kept::transfer::{
-    BUNDLE_CALL_HEADER, BundleOperator, HolderClient, TransferError, TransferMirror,
-    handle_member_call,
-};
+use crate::mirror::kept::transfer::{BundleOperator, HolderClient, TransferError, TransferMirror};
 use crate::mirror::pulls::PullTable;
-use crate::mirror::responses::{answer_without_origin, refuse};
-use crate::mirror::serve::{MirrorHit, MirrorService};
-use crate::mirror::service_calls::{ReadOnlyClient, is_query};
+use crate::mirror::serve::{Forwarder, MirrorHit, MirrorService};
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
@@ -54,8 +46,6 @@ use crate::route::{MirrorKeys, Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{BucketPage, OriginClient, OriginError, RequestBody};
-
-const NO_LOGIN_MESSAGE: &str = "this name is not in own_names, so the upload would go to the service; add the name to own_names, or log in to the service with an account of your own";
 
 /// A node's caching reverse proxy: its routes, mirrors and stored responses.
 #[derive(Debug)]
@@ -260,68 +250,16 @@ impl Proxy {
     pub fn forward<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,
-        mut body: RequestBody,
+        body: RequestBody,
         extensions: Extensions,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            if request.headers.contains_key(BUNDLE_CALL_HEADER) {
-                return Ok(handle_member_call(&self.mirrors.entries, request, body).boxed().await);
-            }
-            if let Some(response) = answer_without_origin(request, true) {
-                return Ok(response);
-            }
-            if self.mirrors.own_names.is_about_own_name(request).await {
-                let result =
-                    self.mirrors.answer_own_name(request, Some(body), StepSource::Cache).await;
-                return result.map_err(|error| self.refine_error(request, error));
-            }
-            if let Some(refusal) =
-                self.mirrors.own_names.refusal_of_upload(request, &extensions).await
-            {
-                return refusal;
-            }
-            if matches!(request.method, http::Method::GET | http::Method::HEAD)
-                && let Some(message) =
-                    request.route.refusal_of_unjudged(&request.original.path_and_query)
-            {
-                return refuse(request, &message);
-            }
-            let path = request.original.path_and_query.path();
-            let post = request.route.read_only_post(&request.method, path);
-            if let Some(ReadOnlyPost::LfsBatch(repository)) = post
-                && request.family() == Some(Family::Hub)
-            {
-                match self.mirrors.calls.lfs.answer_batch(request, repository, body).boxed().await {
-                    Ok(response) => return Ok(response),
-                    Err(upload) => body = upload,
-                }
-            }
-            if is_query(request) {
-                let result = self.mirrors.hub.query_with_fallback(request, body).await;
-                return result.map_err(|error| self.refine_error(request, error));
-            }
-            let lacks_login =
-                request.route.has_own_names() && !request.headers.contains_key(AUTHORIZATION);
-            if lacks_login && post.is_none() && request.route.is_upload(&request.method, path) {
-                return refuse(request, NO_LOGIN_MESSAGE);
-            }
-            let mut request = request.clone();
-            if self.mirrors.own_names.filters_audit(&request) {
-                let Some(filtered) = self.mirrors.own_names.without_own_names(&request, body).await
-                else {
-                    return refuse(&request, UNREADABLE_AUDIT_MESSAGE);
-                };
-                (request, body) = filtered;
-            }
-            let request = &request;
-            let body = self.mirrors.packages.installs.watch_for_audit(request, body);
-            if let Some(post) = post
-                && (extensions.get::<ReadOnlyClient>().is_some()
-                    || lacks_login && post != ReadOnlyPost::Plain)
-            {
-                return self.mirrors.calls.forward_for_reader(request, post, body).boxed().await;
-            }
-            self.cache.forward(self.routes.load_full(), request, body, extensions).await
+            let forwarder = Forwarder {
+                mirrors: &self.mirrors,
+                routes: &self.routes,
+                refine_error: &|error| self.refine_error(request, error),
+            };
+            forwarder.forward(request, body, extensions).await
         })
     }
 

@@ -112,8 +112,12 @@ fn no_spelling_of_a_reserved_name_reaches_the_service() {
         "/pypi/pypi/acme/json",
         "/pypi/packages/ab/ACME-1.0-py3-none-any.whl",
         "/pypi/packages/acme-1.0.tar.gz.metadata",
+        "/pypi/project/acme-tools/1.0/",
+        "/pypi/root/dev/Acme_Tools/2.0rc1/",
         "/npm/acme",
         "/npm/ACME/1.0.0",
+        "/npm/-/npm/v1/attestations/@acme%2fa@1.0.0",
+        "/npm/-/npm/v1/oidc/token/exchange/package/@acme%2fa",
         "/npm/@acme%2Fa",
         "/npm/%40acme/a/-/a-1.0.0.tgz",
         "/npm/-/package/@acme%2fa/dist-tags",
@@ -133,6 +137,20 @@ fn no_spelling_of_a_reserved_name_reaches_the_service() {
     assert_eq!(site.get(&format!("/v2/org/acme/referrers/{digest}")).status, 200);
     for path in ["/pypi/acme-tools", "/npm/-/x/acme", "/npm/x/../acme"] {
         assert!(matches!(site.get(path).status, 400..500), "{path}");
+    }
+    for (path, body) in [
+        ("/huggingface/api/repos/create", r#"{"organization": "Org", "name": "\u0041cme"}"#),
+        ("/huggingface/api/repos/move", r#"{"fromRepo": "a/b", "toRepo": "org/acme"}"#),
+        ("/huggingface/api/repos/delete", "organization=org&name=acme"),
+        ("/npm/-/team/a/b/package", r#"{"package": "@acme/a"}"#),
+    ] {
+        let post = |body: &str| {
+            let login = [("authorization", "Bearer mine")];
+            site.node.client().request("POST", path, &login, Some(body.as_bytes())).unwrap().status
+        };
+        let asked_before = service.lines().len();
+        assert_eq!((post(body), service.lines().len()), (403, asked_before), "{path}");
+        assert_eq!(post(r#"{"organization": "org", "name": "other"}"#), 200, "{path}");
     }
     assert_eq!(site.get("/npm/public").status, 200);
     let asked = service.lines().concat().to_lowercase();

@@ -88,6 +88,10 @@ impl Preset for HuggingFace {
         revision_of_file(path).and(path.find("/resolve/")).map(|end| &path[..=end])
     }
 
+    fn names_in_body(&self, path: &str) -> Option<crate::preset::BodyNames> {
+        super::writes::has_names_in_body(path).then_some(super::writes::names_in)
+    }
+
     fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         super::access::candidate_repositories(&location.path)
     }

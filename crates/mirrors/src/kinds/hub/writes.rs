@@ -1,4 +1,5 @@
 //! Determines which Hugging Face repository a write request modifies.
+use serde_json::Value;
 
 /// The repository endpoints that modify branches, tags or access rights. Other `POST` requests are read-only or only prepare an upload.
 const WRITE_ENDPOINTS: [&str; 7] =
@@ -31,4 +32,21 @@ fn prefixes(kind: &str, name: &[&str]) -> [String; 2] {
     let files_prefix =
         if kind == "models" { format!("{name}/") } else { format!("{kind}/{name}/") };
     [format!("api/{kind}/{name}"), files_prefix]
+}
+
+/// Whether a write to `path` creates, moves, copies, deletes or collects a repository that its body names.
+pub(super) fn has_names_in_body(path: &str) -> bool {
+    let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    matches!(segments[..], ["api", "repos" | "collections", ..] | ["api", .., "duplicate"])
+}
+
+/// The repositories that the body of [such a write](has_names_in_body) may mean. Not all bodies tell whether that is a model.
+pub(super) fn names_in(body: &Value) -> Vec<String> {
+    let created = match (body["organization"].as_str(), body["name"].as_str()) {
+        (Some(owner), Some(name)) => Some(format!("{owner}/{name}")),
+        (_, name) => name.map(str::to_owned),
+    };
+    let fields = [&body["fromRepo"], &body["toRepo"], &body["repository"], &body["item"]["id"]];
+    let names = fields.into_iter().filter_map(Value::as_str).map(str::to_owned).chain(created);
+    names.flat_map(|name| [format!("datasets/{name}"), name]).collect()
 }

@@ -19,8 +19,9 @@ use crate::path::{below_folders, file_name, percent_decode};
 use crate::preset::locks::reader::LockReader;
 use crate::preset::uploads::reader::UploadReader;
 use crate::preset::{
-    Family, Origin, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError, Selection,
-    UpstreamLocation, WantedVersion, forbidden, no_store_response, order_by_key, semantic_rank,
+    BodyNames, Family, Origin, PackageKind, Preset, PresetInfo, ReleaseRules, SelectError,
+    Selection, UpstreamLocation, WantedVersion, forbidden, no_store_response, order_by_key,
+    semantic_rank,
 };
 use crate::read_only::ReadOnlyPost;
 use crate::record::RecordKind;
@@ -38,6 +39,8 @@ const ACCEPT_ABBREVIATED: &str =
 const TOKEN_FOLDERS: [&str; 2] = ["/-/user/token/", "/-/npm/v1/tokens/token/"];
 /// Followed by `NAME@VERSION`. pnpm reads the date of a locked version there.
 const ATTESTATIONS_FOLDER: &str = "-/npm/v1/attestations/";
+/// Followed by a package. `npm stage publish` uploads to the first, and a job of CI asks the second for a token before it publishes.
+const NAMING_FOLDERS: [&str; 2] = ["-/stage/package/", "-/npm/v1/oidc/token/exchange/package/"];
 
 #[derive(Debug)]
 pub(crate) struct Npm;
@@ -179,11 +182,22 @@ impl Preset for Npm {
         // Also check the package at the start of the path, which is where a registry looks. `subject` reads a tarball's package from the
         // end of the path, so the two may differ.
         let path = percent_decode(&location.path);
-        // `npm stage publish` uploads to a folder of its own.
-        let path = path.strip_prefix("-/stage/package/").unwrap_or(&path);
+        let path = attested_package(&path)
+            .or(NAMING_FOLDERS.iter().find_map(|folder| path.strip_prefix(folder)))
+            .unwrap_or(&path);
         let leading_package =
             Some(package_of(path)).filter(|name| location.host.is_none() && is_package(name));
         leading_package.map(str::to_owned).into_iter().collect()
+    }
+
+    fn names_in_body(&self, path: &str) -> Option<BodyNames> {
+        // `npm access grant` and `npm hook add`.
+        let has_name = path.starts_with("-/team/") && path.ends_with("/package")
+            || path.starts_with("-/npm/v1/hooks/");
+        has_name.then_some(|body| {
+            let names = ["package", "name"].into_iter().filter_map(|field| body[field].as_str());
+            names.map(str::to_owned).collect()
+        })
     }
 
     fn other_subjects(&self, location: &UpstreamLocation) -> Vec<RequestedArtifact> {
@@ -240,8 +254,8 @@ impl Preset for Npm {
         if parse_tarball_path(&path).is_some() || is_named_by_hash(&path) {
             return Some(Resource::package());
         }
-        if is_attestation(&path) {
-            // The rules for names do not see this path, so the route's credentials must not open it.
+        if attested_package(&path).is_some() {
+            // The rules for versions do not see this path, so the route's credentials must not open it.
             return Some(Resource { is_guessed: true, ..Resource::index(None) });
         }
         let segment_count = path.split('/').count() - usize::from(path.starts_with('@'));
@@ -331,10 +345,10 @@ impl Preset for Npm {
     }
 }
 
-/// Whether a percent-decoded path is that of a version's attestations.
-fn is_attestation(path: &str) -> bool {
-    let name = path.strip_prefix(ATTESTATIONS_FOLDER).and_then(|name| name.rsplit_once('@'));
-    name.is_some_and(|(package, version)| is_package(package) && !version.contains('/'))
+/// The package, if a percent-decoded path is that of a version's attestations.
+fn attested_package(path: &str) -> Option<&str> {
+    let (package, version) = path.strip_prefix(ATTESTATIONS_FOLDER)?.rsplit_once('@')?;
+    (is_package(package) && !version.contains('/')).then_some(package)
 }
 
 fn document_resource(accept: &'static str) -> Resource {

@@ -164,9 +164,11 @@ impl Preset for PyPi {
     fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         let path = percent_decode(&location.path);
         let mut names = candidate_projects(file_name(&path));
-        if let [.., "simple" | "+simple", folder, _] = path.split('/').collect::<Vec<_>>()[..] {
+        let segments: Vec<_> = path.split('/').collect();
+        if let [.., "simple" | "+simple", folder, _] = segments[..] {
             names.extend(normalize_name(folder));
         }
+        names.extend(project_of_release_page(&segments).and_then(normalize_name));
         names
     }
 
@@ -329,6 +331,21 @@ impl Preset for PyPi {
         belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
         Some(IndexRelations { belongs_to, ..IndexRelations::default() })
     }
+}
+
+/// The project that the web page of a release is about, or the provenance of one of its files.
+fn project_of_release_page<'a>(segments: &[&'a str]) -> Option<&'a str> {
+    let is_version = |text: &str| text.parse::<pep440_rs::Version>().is_ok();
+    let project = match *segments {
+        ["project" | "integrity", project, version, ..] | [.., project, version, ""]
+            if is_version(version) =>
+        {
+            project
+        }
+        ["rss", "project", project, ..] => project,
+        _ => return None,
+    };
+    (!matches!(project, "simple" | "+simple")).then_some(project)
 }
 
 fn upstream_accept(accept: &str) -> &'static str {

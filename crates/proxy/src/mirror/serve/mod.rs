@@ -5,6 +5,7 @@
 mod bypass;
 mod dispatch;
 mod floating;
+mod forward;
 mod hot;
 mod own_answers;
 mod presenter;
@@ -13,6 +14,7 @@ mod relay;
 mod service;
 mod substitutes;
 
+pub(crate) use self::forward::Forwarder;
 pub use self::hot::MirrorHit;
 pub use self::public_links::use_public_links;
 pub(crate) use self::service::MirrorService;
