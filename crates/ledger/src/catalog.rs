@@ -90,7 +90,7 @@ impl Catalog {
     }
 
     /// Returns the versions that `tag` has pointed to, newest first. Under an own name, returns only own versions, and of a model or image
-    /// only the newest, so that clients never fall back to an upstream or outdated version. Clients of npm get the highest of them.
+    /// only the newest, so that clients never fall back to an upstream or outdated version. For npm, the records' labels choose among them.
     pub(crate) fn tag_entries<'a>(
         &'a self,
         tag: &TagId,

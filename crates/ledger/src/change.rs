@@ -52,6 +52,9 @@ pub struct HistoryNote {
     /// pulled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<HistoryItem>,
+    /// The changes of own packages' tags and deprecations, which only their records show. Earlier releases leave them out of the history.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub label_changes: Vec<HistoryItem>,
 }
 
 /// What a change does.

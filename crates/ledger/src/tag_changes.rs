@@ -87,6 +87,14 @@ impl TagChanges {
     }
 }
 
+impl FromIterator<TagChange> for TagChanges {
+    fn from_iter<I: IntoIterator<Item = TagChange>>(changes: I) -> Self {
+        let mut changes = changes.into_iter();
+        let listed: Vec<_> = changes.by_ref().take(MAX_LISTED).collect();
+        Self { total: listed.len() + changes.count(), listed }
+    }
+}
+
 impl TagChange {
     fn line(&self, is_plan: bool) -> String {
         let verb = match (&self.to, is_plan) {
@@ -119,7 +127,8 @@ impl TagChange {
 
 fn short(version: &str) -> &str {
     let digits = version.strip_prefix("sha256:").unwrap_or(version);
-    digits.get(..SHORT_DIGITS).unwrap_or(digits)
+    let is_number = digits.contains('.');
+    if is_number { digits } else { digits.get(..SHORT_DIGITS).unwrap_or(digits) }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

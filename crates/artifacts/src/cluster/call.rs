@@ -186,6 +186,9 @@ pub struct LedgerStatus {
     /// Whether its release can apply a prune that takes tags too.
     #[serde(default)]
     pub(crate) prunes_with_tags: bool,
+    /// Whether its release reads the tags of own packages from their labels.
+    #[serde(default)]
+    pub(crate) has_labels: bool,
 }
 
 /// A ledger snapshot that an up-to-date member sends to a member that is catching up.

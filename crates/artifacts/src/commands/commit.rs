@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use straightway_ledger::{Command, File, HistoryNote, LedgerError, TagChanges, Text};
+use straightway_ledger::{Command, File, LedgerError, TagChanges, Text};
 use straightway_proxy::clock::now_ms;
 
 use super::records::LedgerAdditions;
@@ -44,7 +44,7 @@ impl KeepCommitter {
     pub(super) async fn commit_with_lease(
         &self,
         lease: &mut CommandLease,
-        additions: LedgerAdditions,
+        mut additions: LedgerAdditions,
         source: TagSource,
         keys_with_bodies: &BTreeSet<Text>,
     ) -> Result<KeepList, KeepError> {
@@ -71,10 +71,11 @@ impl KeepCommitter {
             let clocks_ms = self.ledger.member_clocks_ms().await;
             time_ms = clocks_ms.get(clocks_ms.len() / 2).copied().unwrap_or(time_ms);
         }
+        let note = std::mem::take(&mut additions.note);
         let mut command = additions.into_command();
         self.ledger.read().spare_own_holds(&mut command, time_ms);
         let tags = match source {
-            TagSource::Bundle => lease.commit(time_ms, command, HistoryNote::default()).await?,
+            TagSource::Bundle => lease.commit(time_ms, command, note).await?,
             TagSource::Mirror => match self.commit_keep(lease, time_ms, command.clone()).await {
                 // An earlier keep of the version may just have ended with its tags, which the next attempt sets.
                 Err(KeepError::Ledger(LedgerError::Gone(_))) => {

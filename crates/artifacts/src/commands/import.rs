@@ -17,6 +17,7 @@ use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
 use super::commit::{KeepCommitter, TagSource};
 use super::evicted::EvictedVersions;
+use super::labels::settle_labels;
 use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
 use crate::bundle::{
@@ -63,10 +64,18 @@ pub struct ImportRequest<'a> {
 pub enum ImportPurpose {
     /// It adds the bundle's versions, and moves their branches and tags.
     Publish,
+    /// As [`Self::Publish`], for the upload of a package, whose tags move to it even if it is a lower version.
+    Upload,
     /// It adds the sound files of a folder that also has bad ones. The command fails, so it moves no tag and replaces no kept file.
     PublishRest,
     /// It only replaces lost files of kept versions.
     Repair,
+}
+
+impl ImportPurpose {
+    fn moves_tags(self) -> bool {
+        matches!(self, Self::Publish | Self::Upload)
+    }
 }
 
 /// Which versions of a bundle get a hold.
@@ -246,7 +255,8 @@ impl Importer {
             room.map_err(|error| error.prefixed_with("the bundle could not be kept"))?;
         }
         Box::pin(bundle.check()).await?;
-        let mut report = settle(&mut bundle, request.purpose == ImportPurpose::Publish);
+        let label_changes = settle_labels(&self.ledger, &mut bundle, false);
+        let mut report = settle(&mut bundle, request.purpose.moves_tags());
         if request.mode == ImportMode::Artifacts {
             let mut additions = LedgerAdditions::default();
             for (site, record) in bundle.artifacts {
@@ -259,6 +269,7 @@ impl Importer {
                 tokio::task::consume_budget().await;
             }
             report.tags = self.ledger.read().tag_changes(&additions.into_command());
+            report.tags.merge(label_changes.moved_tags());
         }
         Ok(report)
     }
@@ -358,8 +369,11 @@ impl Importer {
                 Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
             }
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
-            let report =
-                settle(&mut bundle, !lacks_room && request.purpose == ImportPurpose::Publish);
+            let assigns_tags = request.purpose == ImportPurpose::Upload
+                && bundle.artifacts.iter().any(|(_, record)| record.has_labels())
+                && self.ledger.require(Some(ReleaseFeature::Labels)).await.is_ok();
+            let label_changes = settle_labels(&self.ledger, &mut bundle, assigns_tags);
+            let report = settle(&mut bundle, !lacks_room && request.purpose.moves_tags());
             let resolved_paths = resolve(
                 keep.map(|_| &*self.access.files),
                 &self.proxy.routes(),
@@ -371,10 +385,11 @@ impl Importer {
             {
                 return Err(KeepError::file_is_gone(missing_file.host_and_path().1));
             }
-            Ok((report, resolved_paths))
+            Ok((report, label_changes, resolved_paths))
         };
-        let (report, resolved_paths) = lease.renew_during(store_files).await?;
+        let (report, label_changes, resolved_paths) = lease.renew_during(store_files).await?;
         let mut additions = LedgerAdditions::default();
+        additions.note = label_changes.note();
         let mut keys_with_bodies = BTreeSet::new();
         for (artifact, paths) in bundle.artifacts.into_iter().zip(resolved_paths) {
             let keep = keep.filter(|_| kept != KeptPart::Own || own::is_kept_by_default(&artifact));
@@ -397,10 +412,12 @@ impl Importer {
             tokio::task::consume_budget().await;
         }
         additions.preconditions = bundle.update.preconditions;
-        let keeps = self
+        let mut keeps = self
             .committer
             .commit_with_lease(lease, additions, TagSource::Bundle, &keys_with_bodies)
             .await?;
+        label_changes.forget_removed_tags(&self.ledger).await;
+        keeps.tags.merge(label_changes.moved_tags());
         Ok((ImportReport { tags: keeps.tags.clone(), ..report }, keeps))
     }
 

@@ -16,6 +16,7 @@
 //! | `purge.rs`, `cache_purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
 //! | `remove.rs` | `rm` |
 //! | `tag.rs` | `tag` |
+//! | `labels.rs` | the tags and deprecations of own packages |
 //! | `prune/` | `prune` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
@@ -30,6 +31,7 @@ mod export;
 mod import;
 mod keep;
 mod kept_names;
+mod labels;
 mod locked;
 mod own;
 mod prune;
@@ -52,6 +54,7 @@ pub use export::{ExportRequest, Exporter, PreparedExport};
 pub use import::{ImportPurpose, ImportRequest, Importer};
 pub use keep::KeepMaker;
 pub use kept_names::KeptNames;
+pub use labels::LabelEditor;
 pub use own::{ImportRights, OwnNames};
 pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow, Pruner};
 pub use purge::Purger;

@@ -33,6 +33,24 @@ pub enum ImportRights<'a> {
     OwnNames(&'a (dyn Fn(&str) -> bool + Sync)),
 }
 
+impl ImportRights<'_> {
+    /// Fails unless the caller may write all files of `record` at `route`.
+    pub(super) fn check_paths(
+        self,
+        route: &Route,
+        record: &ArtifactRecord,
+    ) -> Result<(), KeepError> {
+        let Self::OwnNames(may_write) = self else { return Ok(()) };
+        let mut paths =
+            record.files.iter().map(|file| route.settings.path.clone() + &record.path_of(file));
+        paths.find(|path| !may_write(path)).map_or(Ok(()), |path| {
+            Err(KeepError::Forbidden(format!(
+                "the token may not write {path}; use one with that path"
+            )))
+        })
+    }
+}
+
 impl std::fmt::Debug for ImportRights<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(if matches!(self, Self::All) { "All" } else { "OwnNames" })
@@ -53,7 +71,7 @@ impl OwnNames {
 
     /// Whether the ledger has any own version. Does not wait.
     pub fn has_own_versions(&self) -> bool {
-        self.ledger.read().has_own_names()
+        self.ledger.may_have_own_names() && self.ledger.read().has_own_names()
     }
 
     /// Whether any name may have an own version at the mirror `route`. Does not wait.
@@ -90,7 +108,7 @@ pub(super) fn admit(
             record.is_local = true;
         }
         let advice = || format!("add {name:?} to own_names of the route {:?}", route.name());
-        if let ImportRights::OwnNames(may_write) = rights {
+        if matches!(rights, ImportRights::OwnNames(_)) {
             if !is_reserved || !record.is_own {
                 return Err(KeepError::Forbidden(format!(
                     "only an admin token may import {}, because it is no own version of a reserved name; {}",
@@ -116,15 +134,8 @@ pub(super) fn admit(
             record.is_local = true;
             // An image's name may be spelled with the host of its registry, so ask for the path that clients use.
             let canonical = ArtifactRecord::new(record.kind, name.clone(), record.version.clone());
-            let mut paths = record.files.iter().map(|file| canonical.path_of(file));
-            if let Some(path) =
-                paths.find(|path| !may_write(&format!("{}{path}", route.settings.path)))
-            {
-                return Err(KeepError::Forbidden(format!(
-                    "the token may not write {}{path}; use one with that path",
-                    route.settings.path
-                )));
-            }
+            rights
+                .check_paths(route, &ArtifactRecord { files: record.files.clone(), ..canonical })?;
         }
         if is_package(record) && record.is_local && !is_reserved {
             return Err(KeepError::Conflict(format!(

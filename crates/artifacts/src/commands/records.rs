@@ -3,8 +3,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use straightway_ledger::{
-    Action, Addition, Command, ItemId, Ledger, MirrorAddress, MirrorId, NewTag, Precondition,
-    Record, RepositoryId, Text, VersionVector,
+    Action, Addition, Command, HistoryNote, ItemId, Ledger, MirrorAddress, MirrorId, NewTag,
+    Precondition, Record, RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{ArtifactName, Family, PRESETS};
@@ -31,6 +31,8 @@ pub(crate) type RecordWithRoute = (Arc<Route>, ArtifactRecord);
 pub(crate) struct LedgerAdditions {
     pub(crate) entries: Vec<Addition>,
     pub(crate) preconditions: Vec<Precondition>,
+    /// What the history cannot derive from the entries of an import.
+    pub(crate) note: HistoryNote,
     addresses: BTreeSet<(MirrorId, MirrorAddress)>,
     /// The ledger position when this command added its first record, or `None` before that. New records are merged with existing ones, so
     /// they depend on the ledger's state at this position.

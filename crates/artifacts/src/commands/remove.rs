@@ -336,7 +336,7 @@ pub(super) fn note_of(name: Option<&ArtifactName>, plan: &RemovalPlan) -> Histor
         ..HistoryItem::default()
     });
     let target = name.map(|name| HistoryTarget::Name(name.to_string().into()));
-    HistoryNote { target, items: items.collect() }
+    HistoryNote { target, items: items.collect(), ..HistoryNote::default() }
 }
 
 fn shared_signatures(ledger: &Ledger, removed: &[ItemId]) -> Vec<Addition> {

@@ -1,14 +1,16 @@
-//! The `tag` command, which points a branch or tag at a kept version of a model or an image.
+//! The `tag` command, which points a branch or tag at a kept version of a model or an image, or at an own version of npm.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use straightway_ledger::{Action, Hold, HoldEnd, Item, ItemId, Ledger, Precondition, TagChanges};
-use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::record::{LabelEdit, RecordReason};
 use straightway_mirrors::{ArtifactName, HubRequest};
 use straightway_proxy::clock::now_ms;
 
+use super::labels::LabelEditor;
+use super::own::ImportRights;
 use super::records::{LedgerAdditions, paths_of};
 use crate::error::KeepError;
 use crate::keep::{Keeps, hold_for_tag, resolve};
@@ -52,11 +54,17 @@ pub struct Tagger {
     ledger: Arc<SiteLedger>,
     proxy: ProxySlot,
     finder: Arc<Finder>,
+    labels: LabelEditor,
 }
 
 impl Tagger {
     pub(crate) fn new(keeps: &Keeps, finder: &Arc<Finder>) -> Self {
-        Self { ledger: keeps.ledger.clone(), proxy: keeps.proxy.clone(), finder: finder.clone() }
+        Self {
+            ledger: keeps.ledger.clone(),
+            proxy: keeps.proxy.clone(),
+            finder: finder.clone(),
+            labels: LabelEditor::new(keeps),
+        }
     }
 
     /// Points `tag` at the version `name`, at each mirror that keeps it. The tag gets a hold that ends with the version's keep, so that the
@@ -76,6 +84,9 @@ impl Tagger {
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<TagReport, KeepError>> {
         Box::pin(async move {
+            if name.kind.family().has_labels() {
+                return self.tag_package(name, tag, requester).await;
+            }
             check_arguments(name, tag).map_err(KeepError::Invalid)?;
             self.ledger.require_current().await?;
             let name = self.finder.expand_revision(name).await?;
@@ -137,15 +148,50 @@ impl Tagger {
             Ok(report)
         })
     }
+
+    async fn tag_package(
+        &self,
+        name: &ArtifactName,
+        tag: &str,
+        requester: &Requester,
+    ) -> Result<TagReport, KeepError> {
+        let Some(version) = name.version.clone() else {
+            return Err(KeepError::Invalid(no_version_text(name)));
+        };
+        self.ledger.require_current().await?;
+        let (mut artifacts, _) = self.finder.find(name).await?;
+        artifacts.retain(|it| it.is_own() && it.revision.as_ref() == Some(&version));
+        let Some(id) = artifacts.first().and_then(Artifact::item_id) else {
+            return Err(KeepError::Invalid(format!(
+                "{name} is no own version, and the service decides on the tags of its packages; ls {} shows the versions",
+                ArtifactName { version: None, ..name.clone() }
+            )));
+        };
+        let routes: Vec<_> = artifacts.iter().map(|artifact| artifact.route.clone()).collect();
+        let edit = LabelEdit::SetTag { tag: tag.to_owned(), version };
+        let package = (&*routes, &*name.repository);
+        let tags = self.labels.edit(package, &edit, ImportRights::All, requester).await?;
+        let ledger = self.ledger.read();
+        let kept_until_ms =
+            match ledger.item(&id).into_iter().flat_map(Item::holds).map(|it| it.end).max() {
+                Some(HoldEnd::At { time_ms, .. }) => Some(time_ms),
+                Some(_) => None,
+                None => Some(now_ms()),
+            };
+        let name = name.to_string();
+        Ok(TagReport { name, tag: tag.to_owned(), kept_until_ms, warnings: Vec::new(), tags })
+    }
 }
 
 fn check_arguments(name: &ArtifactName, tag: &str) -> Result<(), String> {
     let Some(kind) = name.kind.record_kind().filter(|_| name.kind.family().has_movable_tags())
     else {
-        return Err(format!("{name} gets no tag, because it is neither a model nor an image"));
+        return Err(format!(
+            "{name} gets no tag, because it is no model, image or own package of npm"
+        ));
     };
     if name.version.is_none() {
-        return Err(format!("write {name}@VERSION; ls {name} shows the versions"));
+        return Err(no_version_text(name));
     }
     let is_well_formed = tag.len() <= MAX_TAG_BYTES
         && tag.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte))
@@ -164,6 +210,10 @@ fn check_arguments(name: &ArtifactName, tag: &str) -> Result<(), String> {
         );
     }
     Ok(())
+}
+
+fn no_version_text(name: &ArtifactName) -> String {
+    format!("write {name}@VERSION; ls {name} shows the versions")
 }
 
 /// Returns the item of a version with its longest hold, or `None` if it is not kept. Fails if clients would not get it by a tag.

@@ -189,6 +189,7 @@ mod tests {
         let stamp = ChangeStamp::default().with_note(HistoryNote {
             target: Some(HistoryTarget::Purge(Purge::Prefix(prefix.into()))),
             items: vec![HistoryItem { name: item.into(), ..HistoryItem::default() }],
+            ..HistoryNote::default()
         });
         let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
         let mut ledger = Ledger::new(LedgerId(1));

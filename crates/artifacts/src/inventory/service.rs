@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
+use straightway_mirrors::record::{ArtifactRecord, PackageLabels, StoredRecord};
 use straightway_mirrors::{ArtifactName, Family, Preset};
 use straightway_proxy::Route;
 use straightway_proxy::key::ResponseKey;
@@ -453,10 +453,15 @@ async fn list_versions(
         &sightings,
         !caches.missing_members().is_empty(),
     );
+    let with_tags = |StoredRecord { artifact, tags, .. }: &StoredRecord| ArtifactRecord {
+        tags: tags.keys().cloned().collect(),
+        ..artifact.clone()
+    };
+    let mut tagged_records: Vec<_> = repository.records.iter().map(with_tags).collect();
+    PackageLabels::of(&repository.records).write_to(&mut tagged_records);
     let mut records: HashMap<_, Arc<Vec<_>>> = HashMap::new();
-    for StoredRecord { artifact, tags, .. } in &repository.records {
-        let record = ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };
-        Arc::make_mut(records.entry(&artifact.version).or_default()).push(record);
+    for record in tagged_records {
+        Arc::make_mut(records.entry(record.version.clone()).or_default()).push(record);
     }
     for version in &mut versions {
         version.records = version

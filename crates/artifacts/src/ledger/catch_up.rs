@@ -124,6 +124,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
         spares_own: true,
         record_kinds: RecordKind::ALL.len(),
         prunes_with_tags: true,
+        has_labels: true,
     }
 }
 
@@ -431,6 +432,7 @@ mod tests {
             spares_own: true,
             record_kinds: RecordKind::ALL.len(),
             prunes_with_tags: true,
+            has_labels: true,
         };
         let peer = |sync_state, rank| Reported(status(sync_state, rank));
         for (what, sync_state, rank, was_current, first, third, step) in [

@@ -15,6 +15,8 @@ pub(crate) enum ReleaseFeature {
     Records(RecordKind),
     /// Without it, a member could not read the change, and would have to fetch the whole ledger.
     PruneWithTags,
+    /// Without it, a member would serve the highest version that has had a tag, and could publish none above a label.
+    Labels,
 }
 
 impl ReleaseFeature {
@@ -44,6 +46,7 @@ impl ReleaseFeature {
             Self::OwnPackages => status.has_own_packages,
             Self::Records(kind) => kind.is_among_first(status.record_kinds),
             Self::PruneWithTags => status.prunes_with_tags,
+            Self::Labels => status.has_labels,
         }
     }
 
@@ -58,6 +61,9 @@ impl ReleaseFeature {
             )),
             Self::PruneWithTags => KeepError::Conflict(
                 "tagged builds cannot be pruned until all members run this release; upgrade the others".to_owned(),
+            ),
+            Self::Labels => KeepError::Conflict(
+                "tags and deprecations of packages cannot be changed until all members run this release; upgrade the others".to_owned(),
             ),
         }
     }

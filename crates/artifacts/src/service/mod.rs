@@ -14,7 +14,8 @@ use self::record_source::MirrorRecords;
 use crate::cluster::ClusterLink;
 use crate::commands::{
     CachePurger, Choices, Chores, Confirmer, EvictedVersions, Exporter, Importer, KeepCommitter,
-    KeepMaker, OwnNames, Pruner, Purger, Pusher, RecordWriter, Remover, Tagger, Verifier,
+    KeepMaker, LabelEditor, OwnNames, Pruner, Purger, Pusher, RecordWriter, Remover, Tagger,
+    Verifier,
 };
 use crate::error::KeepError;
 use crate::history::{History, VersionDates};
@@ -39,6 +40,7 @@ pub struct Artifacts {
     pub pruner: Arc<Pruner>,
     pub purger: Arc<Purger>,
     pub tagger: Tagger,
+    pub labels: LabelEditor,
     pub verifier: Arc<Verifier>,
     pub confirmer: Confirmer,
     pub history: History,
@@ -83,6 +85,7 @@ impl Artifacts {
                 pruner,
                 purger: Arc::new(Purger::new(&keeps, &caches)),
                 tagger: Tagger::new(&keeps, &finder),
+                labels: LabelEditor::new(&keeps),
                 verifier: Arc::new(Verifier::new(&keeps, &finder)),
                 confirmer: Confirmer::new(&keeps),
                 history: History::new(&keeps),

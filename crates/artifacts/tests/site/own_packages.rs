@@ -82,6 +82,37 @@ fn the_removal_of_a_strangers_version_leaves_no_own_one_unkept() {
 }
 
 #[test]
+fn a_tag_returns_to_its_last_release_and_stays_removed() {
+    let [first, second] = Kind::Npm.releases();
+    let mut steps =
+        vec![RESERVE, publish(0, first, Build::First), publish(1, second, Build::First)];
+    steps.extend([Action::Tag(second), Action::Tag(first)].map(|it| Step::Run(1, it)));
+    steps.extend([Step::Kill(2), Step::Run(0, Action::Prune(Some(Kind::Npm))), Step::TryBackup(0)]);
+    steps.extend([Step::Run(0, Action::Remove(first)), publish(0, first, Build::Second)]);
+    steps.extend(
+        [Action::Tag(first), Action::Untag, Action::Remove(first)].map(|it| Step::Run(0, it)),
+    );
+    steps.extend([Step::Return(CatchUp::BySnapshot), Step::TryBackup(2)]);
+    assert!(passes(3, &steps).iter().all(|answer| *answer == Answer::Done));
+}
+
+#[test]
+fn a_tag_brings_back_no_version_that_is_removed_beside_it() {
+    for events in (1..8).step_by(rounds(2, 1)) {
+        let race = Step::Interrupt(
+            0,
+            Action::Tag(TARBALL),
+            events,
+            Trouble::Run(1, Action::Remove(TARBALL)),
+        );
+        passes(
+            2,
+            &[RESERVE, publish(0, TARBALL, Build::First), race, publish(0, TARBALL, Build::Second)],
+        );
+    }
+}
+
+#[test]
 fn no_purge_or_keep_takes_an_own_version() {
     for (members, kind) in [(1, Kind::Image), (2, Kind::Npm), (3, Kind::Wheel), (3, Kind::Image)]
         .into_iter()

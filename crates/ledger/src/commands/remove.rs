@@ -83,7 +83,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     catalog.effects.discards.extend(stem_discards.chain(removal.discards));
 }
 
-/// Whether removing the version `id` also removes the tags that point to it. False for packages, because their tags move to the highest
+/// Whether removing the version `id` also removes the tags that point to it. False for packages, because their tags return to an earlier
 /// version instead. Also false for a partially fetched version that has no protection from eviction.
 fn should_remove_tags(catalog: &Catalog, id: &ItemId) -> bool {
     id.repository().is_some_and(|repository| repository.mirror.has_movable_tags())

@@ -20,9 +20,12 @@ pub(crate) struct PendingHistoryEntry {
 impl PendingHistoryEntry {
     /// Captures the state before `command` runs. Returns `None` if the command gets no history entry.
     pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &ChangeStamp) -> Option<Self> {
-        stamp.note.as_ref()?;
+        let has_label_changes = !stamp.note.as_ref()?.label_changes.is_empty();
         let action = match command {
-            Command::Add { additions, .. } => return Self::from_additions(catalog, additions),
+            Command::Add { additions, .. } => {
+                let labels_only = has_label_changes.then(|| Self::new(HistoryAction::Moved));
+                return Self::from_additions(catalog, additions).or(labels_only);
+            }
             Command::Release(_) => HistoryAction::Released,
             Command::Expire(_) => HistoryAction::Expired,
             Command::Remove(removal) if removal.is_pruning => HistoryAction::Pruned,
@@ -37,13 +40,14 @@ impl PendingHistoryEntry {
     /// Writes the command's entries to the audit history. Call this after the command has run.
     pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: ChangeStamp, change: ChangeId) {
         let ChangeStamp { time_ms, token, client, note, .. } = stamp;
-        let HistoryNote { target, items } = note.map(|note| *note).unwrap_or_default();
+        let HistoryNote { target, items, label_changes } =
+            note.map(|note| *note).unwrap_or_default();
         self.restore_name_case(catalog);
         for item in items {
             self.item(item.name).tags.extend(item.tags);
         }
         self.add_reduced_items(catalog);
-        let moves = self.tag_moves(catalog);
+        let moves = [self.tag_moves(catalog), label_changes].concat();
         let items: Vec<_> = self.items.into_values().collect();
         for (action, target, items) in
             [(self.action, target, items), (HistoryAction::Moved, None, moves)]
@@ -87,8 +91,7 @@ impl PendingHistoryEntry {
             }
             let tags = || addition.tags.iter().filter(|tag| tag.signature.is_none());
             item.tags.extend(tags().map(|tag| tag.name.clone()));
-            // Track tag moves only for models and images. A package's tags point to its highest version, regardless of which version was
-            // added last.
+            // Track tag moves only for models and images. The order of the ledger does not decide where a package's tags point.
             if let Some(repository) = addition.item.repository()
                 && repository.mirror.has_movable_tags()
             {
@@ -133,7 +136,7 @@ impl PendingHistoryEntry {
                 name: catalog.original_case_name(&tag.0.version(version)),
                 tags: [tag.1.clone()].into(),
                 from: Some(old_version.clone()),
-                keep: None,
+                ..HistoryItem::default()
             })
         });
         moves.collect()

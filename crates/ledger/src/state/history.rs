@@ -66,7 +66,7 @@ pub enum HistoryAction {
     Kept,
     /// The items were imported from a bundle or a folder, and possibly also protected from eviction.
     Imported,
-    /// Tags were moved from another version to the items.
+    /// Tags were moved from another version to the items, or the labels of an own package were changed as the items say.
     Moved,
     /// A command released a hold, which had protected the items from eviction.
     Released,
@@ -105,6 +105,12 @@ pub struct HistoryItem {
     /// How long the change protected the item from eviction, or `None` if it set no protection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<HoldLength>,
+    /// Whether the change has taken the tags from the version, and given them to no other one.
+    #[serde(rename = "untagged", skip_serializing_if = "std::ops::Not::not")]
+    pub is_untagged: bool,
+    /// The message with which the change has deprecated the version. It is empty if the change has lifted the deprecation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deprecated: Option<Text>,
 }
 
 /// The duration of a hold, which protects an item from eviction.
@@ -234,7 +240,8 @@ impl HistoryTarget {
 
 impl HistoryItem {
     fn bytes(&self) -> usize {
-        ITEM_OVERHEAD_BYTES + bytes_of(self.tags.iter().chain(&self.from).chain([&self.name]))
+        let details = self.tags.iter().chain(&self.from).chain(&self.deprecated);
+        ITEM_OVERHEAD_BYTES + bytes_of(details.chain([&self.name]))
     }
 }
 

@@ -29,6 +29,12 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         ));
     }
     record.tags.iter().try_for_each(|tag| require(rules.is_tag(tag), "a tag", tag))?;
+    let has_valid_labels = record.has_labels() && record.labels.is_valid();
+    require(
+        record.labels.is_empty() || has_valid_labels,
+        "a version with labels",
+        &record.version,
+    )?;
     if record.locks.len() > MAX_LOCKS {
         return Err(BundleError::Oversized(
             truncate_for_message(&record.name()),

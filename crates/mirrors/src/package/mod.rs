@@ -10,7 +10,7 @@ pub use crate::preset::uploads::account::{AccountRequest, MAX_ACCOUNT_BYTES, unp
 pub use crate::preset::uploads::archive::{SIGNATURE_BYTES, SeekRead, is_package_file};
 pub use crate::preset::uploads::error::{ArchiveFault, PackageError};
 pub use crate::preset::uploads::reader::{
-    ArchiveDescriber, PackageWrite, UploadReader, UploadRequest,
+    ArchiveDescriber, LabelRead, PackageWrite, Submission, UploadReader, UploadRequest,
 };
 pub use crate::preset::uploads::upload::Upload;
 pub use describe::{bundle_of_packages, describe_package, describe_upload};

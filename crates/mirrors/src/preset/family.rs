@@ -211,6 +211,11 @@ impl Family {
         }
     }
 
+    /// Whether own packages have [labels](crate::record::PackageLabels).
+    pub fn has_labels(self) -> bool {
+        self.package().is_some_and(|kind| kind.uploads().is_some() && kind.default_tag().is_some())
+    }
+
     /// Whether a tag or branch stays at the version to which it was last set. The tags of a package lead to its highest version.
     pub fn has_movable_tags(self) -> bool {
         match self {

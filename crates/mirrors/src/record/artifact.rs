@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::labels::VersionLabels;
 use super::names::{is_safe_path, is_safe_relative_path};
 use super::readers::FileReaders;
 use crate::digest::Digest;
@@ -46,6 +47,9 @@ pub struct ArtifactRecord {
     /// For npm: when this version was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
+    /// For an own package of npm: its past and present tags, and its deprecation.
+    #[serde(default, skip_serializing_if = "VersionLabels::is_empty")]
+    pub labels: VersionLabels,
     /// The path of the mirror that this version was fetched through. Bundles omit it if it is the preset's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
@@ -210,6 +214,7 @@ impl ArtifactRecord {
             folders: BTreeMap::new(),
             aliases: BTreeSet::new(),
             time: None,
+            labels: VersionLabels::default(),
             mirror: None,
             is_extra: false,
             is_own: false,
@@ -228,6 +233,11 @@ impl ArtifactRecord {
     /// Returns the name that commands use for this version: `KIND:REPOSITORY@VERSION`.
     pub fn name(&self) -> String {
         format!("{}:{}@{}", self.kind.name(), self.repository, self.version)
+    }
+
+    /// Whether [labels](Self::labels) decide on the version's tags.
+    pub fn has_labels(&self) -> bool {
+        self.is_own && self.kind.family().has_labels()
     }
 
     /// The percent-encoded path relative to the mirror at which an import stores a file.
@@ -346,6 +356,7 @@ impl ArtifactRecord {
         }
         self.meta = self.meta.take().or_else(|| earlier.meta.clone());
         self.time = self.time.take().or_else(|| earlier.time.clone());
+        self.labels.merge(&earlier.labels);
         self.add_aliases(earlier.aliases.iter().cloned());
     }
 

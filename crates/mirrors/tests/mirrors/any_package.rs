@@ -4,7 +4,7 @@ use std::path::Path;
 
 use straightway_mirrors::lock::LockFormat;
 use straightway_mirrors::package::{
-    PackageError, Upload, UploadRequest, bundle_of_packages, describe_package,
+    PackageError, Submission, Upload, UploadRequest, bundle_of_packages, describe_package,
 };
 use straightway_mirrors::{FetchStep, ReadDocuments, WantedVersion, find_preset};
 
@@ -28,7 +28,10 @@ pub(crate) fn read_npm_upload(
 }
 
 fn read(kind: &str, request: UploadRequest<'_>) -> Result<Upload, PackageError> {
-    find_preset(kind).unwrap().family().uploads().unwrap().read(request)
+    match find_preset(kind).unwrap().family().uploads().unwrap().read(request)? {
+        Submission::Archive(upload) => Ok(upload),
+        Submission::Edit(_) => Err(PackageError::NoTarball),
+    }
 }
 
 /// Takes `input` as a module's archive, as a lock, and as each document from which `warm` resolves a module's name.

@@ -9,6 +9,7 @@ mod digests;
 mod entries;
 mod every_kind;
 mod filter;
+mod labels;
 #[allow(dead_code, reason = "the unit tests of the kinds share it")]
 mod made_pages;
 mod memory;

@@ -80,10 +80,9 @@ async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, CommandFailure>
 /// The table rows for one change. Each repeats who made the change and when, so that it makes sense in the output of `grep`.
 fn rows(change: &ListedChange) -> Vec<Vec<String>> {
     let shown_artifacts = change.artifacts.iter().take(MAX_ARTIFACTS);
-    let mut subjects: Vec<_> =
-        shown_artifacts.map(|item| describe_item(item, change.target.as_deref())).collect();
-    let hidden_count = change.artifacts.len() - subjects.len();
-    if subjects.is_empty() {
+    let hidden_count = change.artifacts.len() - shown_artifacts.len();
+    let mut subjects = Vec::new();
+    if change.artifacts.is_empty() {
         subjects.extend(change.target.clone());
     }
     if hidden_count > 0 {
@@ -92,21 +91,35 @@ fn rows(change: &ListedChange) -> Vec<Vec<String>> {
     if change.more_artifacts > 0 {
         subjects.push(format!("and {} whose names are not recorded", change.more_artifacts));
     }
-    let row = |subject: String| {
+    let row = |(action, subject): (Option<&str>, String)| {
         vec![
             utc_time(change.time_ms),
             change.token.as_deref().unwrap_or("-").to_owned(),
             change.client.as_deref().unwrap_or("-").to_owned(),
-            change.action.to_string(),
+            action.map_or_else(|| change.action.to_string(), str::to_owned),
             subject,
         ]
     };
-    subjects.into_iter().map(row).collect()
+    let items = shown_artifacts
+        .map(|item| (label_action(item), describe_item(item, change.target.as_deref())));
+    items.chain(subjects.into_iter().map(|subject| (None, subject))).map(row).collect()
+}
+
+/// The API calls all changes of labels `moved`, because its clients know no further actions.
+fn label_action(item: &HistoryItem) -> Option<&'static str> {
+    match item.deprecated.as_deref() {
+        Some("") => Some("undeprecated"),
+        Some(_) => Some("deprecated"),
+        None => item.is_untagged.then_some("untagged"),
+    }
 }
 
 fn describe_item(item: &HistoryItem, target: Option<&str>) -> String {
     let mut details: Vec<String> = item.tags.iter().map(ToString::to_string).collect();
     details.extend(item.from.as_deref().map(|from| format!("from {}", shorten_hash(from))));
+    details.extend(
+        item.deprecated.iter().filter(|it| !it.is_empty()).map(|it| format!("{:?}", &**it)),
+    );
     details.extend(item.keep.map(|length| match length {
         HoldLength::Forever => "kept forever".to_owned(),
         HoldLength::Millis(ms) => format!("kept for {}", human_duration(Duration::from_millis(ms))),
@@ -168,7 +181,7 @@ mod tests {
             name: format!("docker:app@sha256:{}", "b".repeat(64)).into(),
             tags: ["latest".into()].into(),
             from: Some(format!("sha256:{}", "a".repeat(64)).into()),
-            keep: None,
+            ..HistoryItem::default()
         };
         let expected = "docker:app@sha256:bbbbbbbbbbbb (latest, from sha256:aaaaaaaaaaaa)";
         assert_eq!(describe_item(&item, None), expected);

@@ -21,7 +21,7 @@ const ENDPOINT: &str = "/api/tags";
 /// Arguments of `tag`.
 #[derive(Debug, Args)]
 pub(super) struct TagArgs {
-    /// A kept version as ls shows it, such as huggingface:ORG/MODEL@COMMIT, docker:IMAGE@DIGEST or docker:IMAGE:TAG
+    /// A kept version as ls shows it, such as huggingface:ORG/MODEL@COMMIT, docker:IMAGE@DIGEST or docker:IMAGE:TAG, or an own npm:NAME@VERSION
     #[arg(value_name = "NAME@VERSION", value_parser = parse_name_or_prefix)]
     name: String,
     /// The branch or tag that is to lead to it, such as main or latest

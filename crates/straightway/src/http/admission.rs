@@ -5,6 +5,7 @@ use http::header::{HOST, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
 use straightway_cluster::Cluster;
+use straightway_mirrors::package::PackageWrite;
 use straightway_mirrors::{Family, XET_FOLDER};
 
 use super::authorize::{authorize, authorize_aliases, is_in_allow_clients};
@@ -98,6 +99,7 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
         Err(_)
             if is_login(node, parts)
                 || is_own_upload(node, parts)
+                || is_about_readable_tags(node, parts)
                 || is_relayed_hub_read(node, parts) =>
         {
             return None;
@@ -110,6 +112,15 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
             route_choice::find_route(node, proxy, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
+}
+
+/// The same request for another `path` of the same host.
+pub(super) fn with_path(parts: &Parts, path: &str) -> Option<Parts> {
+    let mut uri = parts.uri.clone().into_parts();
+    uri.path_and_query = Some(path.parse().ok()?);
+    let mut other = parts.clone();
+    other.uri = uri.try_into().ok()?;
+    Some(other)
 }
 
 /// Whether a client only tries one of this node's tokens, by a mirror's `whoami` or a registry's login. Such a request is allowed even if
@@ -134,6 +145,24 @@ fn is_own_upload(node: &NodeState, parts: &Parts) -> bool {
         && node.tokens.presented_name(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.has_own_names() && forms::takes_forms(&route))
+}
+
+/// Whether this is about the tags of a reserved package that the token may read. Their path does not begin with that of the package.
+fn is_about_readable_tags(node: &NodeState, parts: &Parts) -> bool {
+    let package_path = |route: Arc<Route>| {
+        let uploads = route.family()?.uploads()?;
+        let path = parts.uri.path().strip_prefix(&route.settings.path)?;
+        let name = match uploads.write_at(&parts.method, path, None) {
+            Some(PackageWrite::SetTag(name, _) | PackageWrite::RemoveTag(name, _)) => name,
+            Some(_) => return None,
+            None => uploads.label_read_at(path, None)?.name,
+        };
+        route.reserves(&name).then(|| format!("{}{name}", route.settings.path))
+    };
+    node.tokens.presented_name(&parts.headers).is_some()
+        && route_of(node, parts).and_then(package_path).is_some_and(|path| {
+            with_path(parts, &path).is_some_and(|read| authorize_if_private(node, &read).is_ok())
+        })
 }
 
 /// Whether another cluster member sent this `GET` or `HEAD` to a model hub mirror.

@@ -1,6 +1,7 @@
 //! Handles requests that match a route, from the cache or the origin.
 pub(super) mod account;
 mod importing;
+mod own_paths;
 pub(super) mod plain;
 pub(super) mod publish;
 pub(super) mod push;
@@ -63,6 +64,9 @@ pub(super) async fn handle(
             exchange.linger();
         }
         return Err(problem);
+    }
+    if is_read && !exchange.client.is_member() {
+        own_paths::resolve(exchange, &route, &parts)?;
     }
     let mut may_write = true;
     // A member's writes store the files of an import, which it has checked itself.

@@ -51,7 +51,9 @@ impl PruneEvaluator<'_> {
     pub(super) fn evaluate(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
         let mut tags = TagsByVersion::new();
         for artifact in artifacts {
-            let version_tags = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
+            let version_tags = artifact.pointers.iter().chain(&artifact.fallback_for);
+            let labelled = artifact.records.iter().filter(|record| record.has_labels());
+            let version_tags = version_tags.chain(labelled.flat_map(|it| &it.tags)).cloned();
             tags.entry(revision_of(artifact).to_owned()).or_default().extend(version_tags);
         }
         let mut versions = distinct_versions(artifacts);
@@ -102,7 +104,8 @@ impl PruneEvaluator<'_> {
             return Vec::new();
         };
         let ledger = self.ledger.read();
-        add_ledger_tags(&ledger, repository, has_tags_in_page(first_artifact), &mut tags);
+        let goes_by_number = has_tags_in_page(first_artifact) && !ledger.is_own_name(repository);
+        add_ledger_tags(&ledger, repository, goes_by_number, &mut tags);
         let recency = ledger.recency(repository);
         let builds = versions.iter().filter(|(_, artifact)| self.takes_as_build(artifact));
         let indexes = indexes_by_platform(builds.flat_map(|(_, image)| image.records.iter()));
@@ -278,7 +281,7 @@ fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
 }
 
 /// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `include_highest` is true,
-/// as for npm, each tag is also listed under the highest version that it has ever pointed to.
+/// as for npm's public packages, each tag is also listed under the highest version that it has ever pointed to.
 fn add_ledger_tags(
     ledger: &Ledger,
     repository: &RepositoryId,

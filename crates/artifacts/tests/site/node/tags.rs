@@ -1,6 +1,10 @@
 //! The rarer commands that bear on tags.
+use std::error::Error;
+
 use serde_json::json;
 use straightway_artifacts::Requester;
+use straightway_artifacts::commands::ImportRights;
+use straightway_mirrors::record::LabelEdit;
 use straightway_proxy::transfer::BundleOperator;
 
 use super::routes::NODE_HOST;
@@ -17,6 +21,32 @@ impl Node {
             .mark_omitted_files(&operator, names, &Requester::default())
             .await
             .expect("a choice");
+    }
+
+    /// `tag` for an own package.
+    pub(crate) async fn tag_package(
+        &self,
+        name: &str,
+        tag: &str,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.artifacts.tagger.tag(&name.parse()?, tag, &Requester::default()).await?;
+        Ok(())
+    }
+
+    /// `npm dist-tag rm`.
+    pub(crate) async fn untag_package(
+        &self,
+        name: &str,
+        tag: &str,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let route = self.proxy.routes.load().choose(NODE_HOST, "/npm/").ok().flatten().cloned();
+        let routes = Vec::from_iter(route);
+        let edit = LabelEdit::RemoveTag(tag.to_owned());
+        self.artifacts
+            .labels
+            .edit((&routes, name), &edit, ImportRights::All, &Requester::default())
+            .await?;
+        Ok(())
     }
 
     /// An `rm` whose entry is too large for the history, which therefore forgets it at once.

@@ -54,6 +54,10 @@ impl Generator {
 
     fn step(&mut self) -> Step {
         let pick = self.pick();
+        // Beside `tag`, a removal may leave the tag to the new release once the old one is gone, which no order of the two explains.
+        if self.kind == Kind::Npm && self.random.one_in(12) {
+            return Step::Run(pick, Action::Untag);
+        }
         match self.random.below(20) {
             0..7 => Step::Run(pick, self.action()),
             7..15 => {
@@ -72,6 +76,9 @@ impl Generator {
         let release = self.release();
         if self.has_open_routes && self.random.one_in(4) {
             return Action::PullOpenly(release);
+        }
+        if self.kind == Kind::Npm && self.random.one_in(3) {
+            return Action::Tag(release);
         }
         match self.random.below(18) {
             // The tag of an image may move, so it has nothing to refuse.

@@ -4,13 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::world::releases::{Build, Kind, Release};
 
 /// One state that the commands allow.
-pub(super) type Published = BTreeMap<Release, Build>;
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Published {
+    pub(super) builds: BTreeMap<Release, Build>,
+    /// The releases that have had npm's [`TAG`]. It leads to the last one.
+    pub(super) tagged: Vec<Release>,
+}
+
+pub(super) const TAG: &str = "next";
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Action {
     /// An import without `--keep`.
     Publish(Release, Build),
     Remove(Release),
+    /// The command `tag`, for a release of npm.
+    Tag(Release),
+    /// `npm dist-tag rm`.
+    Untag,
     /// `prune --keep-last 1 --yes`, with or without a name.
     Prune(Option<Kind>),
     ExportKept,
@@ -71,17 +82,31 @@ pub(super) fn after_all(
 fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
     let without = |release: Release| {
         let mut state = state.clone();
-        state.remove(&release);
+        state.builds.remove(&release);
+        state.tagged.retain(|other| *other != release);
         state
     };
     let effects = match action {
         Action::Publish(release, build) => {
             let mut state = state.clone();
-            if *state.entry(release).or_insert(build) == build { vec![state] } else { Vec::new() }
+            if *state.builds.entry(release).or_insert(build) == build {
+                vec![state]
+            } else {
+                Vec::new()
+            }
         }
         Action::Remove(release) => vec![without(release)],
-        Action::Prune(Some(kind)) if kind.releases().iter().all(|it| state.contains_key(it)) => {
-            kind.releases().map(without).into_iter().chain([state.clone()]).collect()
+        Action::Tag(release) if state.builds.contains_key(&release) => {
+            let tagged = [without(release).tagged, vec![release]].concat();
+            vec![Published { tagged, ..state.clone() }]
+        }
+        Action::Tag(_) => Vec::new(),
+        Action::Untag => vec![Published { tagged: Vec::new(), ..state.clone() }],
+        Action::Prune(Some(kind))
+            if kind.releases().iter().all(|it| state.builds.contains_key(it)) =>
+        {
+            let untagged = kind.releases().into_iter().filter(|it| state.tagged.last() != Some(it));
+            untagged.map(without).chain([state.clone()]).collect()
         }
         Action::Prune(_) | Action::ExportKept | Action::Slip(..) | Action::PullOpenly(_) => {
             vec![state.clone()]

@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use memchr::memmem;
+use serde_json::Value;
 use straightway_artifacts::KeepError;
 use straightway_artifacts::commands::PruneRequest;
 use straightway_artifacts::warm::{KeepDuration, Keeper as _, WarmTarget};
 use straightway_cache::Purge;
 
 use super::leaks;
-use super::model::{Action, Answer, Published, Slip, after_all};
+use super::model::{Action, Answer, Published, Slip, TAG, after_all};
 use crate::bundles;
 use crate::cluster::link::Fate;
 use crate::node::machine::Machine;
@@ -72,6 +73,8 @@ struct View {
     /// What is served under the name for a second platform.
     twins: BTreeSet<(Release, Build)>,
     kept_for_ever: BTreeSet<Release>,
+    /// Where npm's [`TAG`] leads.
+    tagged: Option<Release>,
     /// The statuses other than 200 and 404, by path.
     errors: BTreeMap<String, u16>,
 }
@@ -94,7 +97,7 @@ struct Run {
 pub(super) fn run(setup: Setup, steps: &[Step]) -> Result<Vec<Answer>, String> {
     let mut run = Run {
         site: Site::start(setup).expect("a site"),
-        states: [Published::new()].into(),
+        states: [Published::default()].into(),
         kinds: BTreeSet::new(),
         medium: Medium::Pipe,
         was_reserved: false,
@@ -161,7 +164,7 @@ impl Run {
 
     /// The names that surely have an own version.
     fn own_kinds(&self) -> BTreeSet<Kind> {
-        let has_version = |state: &Published, kind| state.keys().any(|it| it.kind == kind);
+        let has_version = |state: &Published, kind| state.builds.keys().any(|it| it.kind == kind);
         let is_own = |kind: &Kind| self.states.iter().all(|state| has_version(state, *kind));
         Kind::ALL.into_iter().filter(is_own).collect()
     }
@@ -231,7 +234,10 @@ impl Run {
             Some(Answer::NoRoom) => !self.is_full,
             Some(Answer::Failed(_)) => match action {
                 Action::Publish(..) => !self.may_be_leased,
-                Action::Remove(release) => self.states.iter().all(|it| it.contains_key(&release)),
+                Action::Untag => self.states.iter().all(|it| !it.tagged.is_empty()),
+                Action::Remove(release) | Action::Tag(release) => {
+                    self.states.iter().all(|it| it.builds.contains_key(&release))
+                }
                 Action::Slip(_, Slip::PurgeAll | Slip::PurgeFolder | Slip::PurgeKey) => true,
                 Action::Prune(_)
                 | Action::ExportKept
@@ -354,7 +360,7 @@ impl Run {
                 _ => Invariant::PublishedFilesStay,
             };
             invariant.demand(
-                self.states.iter().any(|state| state.get(release) == Some(build)),
+                self.states.iter().any(|state| state.builds.get(release) == Some(build)),
                 format_args!("machine {number} has the build {build:?} of {release:?}: {view:?}"),
             )?;
         }
@@ -366,7 +372,9 @@ impl Run {
 
     fn try_backup(&self, pick: Pick) -> Result<(), Violation> {
         let site = &self.site;
-        let Some(state) = self.states.first().filter(|it| !it.is_empty()) else { return Ok(()) };
+        let Some(state) = self.states.first().filter(|it| !it.builds.is_empty()) else {
+            return Ok(());
+        };
         let exporting = site.machines[site.pick_present(pick)]
             .spawn(|node| async move { node.back_up(BTreeSet::new()).await });
         let failed = |error| Invariant::BackupServesKept.broken(error);
@@ -378,7 +386,8 @@ impl Run {
         let importing = machine.spawn(|node| async move { node.publish(bundle.bytes).await });
         site.finish(importing).expect("an end").map_err(failed)?;
         self.try_leaks(&machine, &edits)?;
-        let view = self.look(&machine, state.keys().map(|release| release.kind).collect())?;
+        let view =
+            self.look(&machine, state.builds.keys().map(|release| release.kind).collect())?;
         Invariant::BackupServesKept
             .demand(view.shows(state), format_args!("the restored node has {view:?} of {state:?}"))
     }
@@ -386,11 +395,12 @@ impl Run {
 
 impl View {
     fn shows(&self, state: &Published) -> bool {
-        let published: BTreeSet<_> = state.clone().into_iter().collect();
+        let published: BTreeSet<_> = state.builds.clone().into_iter().collect();
         self.listed == published
             && self.served == published
             && self.twins.iter().eq(published.iter().filter(|(it, _)| it.twin_path().is_some()))
-            && self.kept_for_ever.iter().eq(state.keys())
+            && self.kept_for_ever.iter().eq(state.builds.keys())
+            && self.tagged.as_ref() == state.tagged.last()
             && self.errors.is_empty()
     }
 
@@ -412,6 +422,11 @@ async fn view_of(node: Arc<Node>, kinds: BTreeSet<Kind>) -> View {
             view.kept_for_ever.insert(release);
         }
         let page = view.download(&node, kind.at_node(&release.page_path())).await;
+        let document: Value =
+            serde_json::from_slice(page.as_deref().unwrap_or_default()).unwrap_or_default();
+        if document["dist-tags"][TAG] == release.version() {
+            view.tagged = Some(release);
+        }
         let files = Build::ALL.map(|build| (build, release.file(build)));
         let build_of = |body: Vec<u8>| {
             let sent = files.iter().find(|(_, file)| file.bytes == body);
@@ -438,6 +453,8 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
     let result = match action {
         Action::Publish(release, build) => node.publish(bundles::own_release(release, build)).await,
         Action::Remove(release) => node.remove(&release.name()).await,
+        Action::Tag(release) => node.tag_package(&release.name(), TAG).await,
+        Action::Untag => node.untag_package(Kind::Npm.repository(), TAG).await,
         Action::Prune(kind) => {
             let names = kind.map(Kind::name).into_iter().collect();
             let request =

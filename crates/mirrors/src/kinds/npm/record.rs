@@ -526,6 +526,7 @@ fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String
     }
     dist.insert("tarball".into(), link.into());
     entry.insert("dist".into(), dist.into());
+    entry.extend(version.labels.deprecation().map(|message| ("deprecated".into(), message.into())));
     entry.insert("name".into(), json!(version.repository));
     entry.insert("version".into(), json!(version.version));
     entry.into()

@@ -15,7 +15,7 @@ pub enum PackageError {
     /// The body of an upload does not follow its protocol.
     #[error("the upload cannot be read, because {0}")]
     Request(&'static str),
-    /// A request of npm changes a package and brings no tarball, as `npm deprecate` does.
+    /// A request of npm brings neither a tarball nor a deprecation, as `npm star` does.
     #[error("the request has no tarball")]
     NoTarball,
     /// The caller's reader or writer of an upload has failed.

@@ -2,12 +2,13 @@
 use std::io::{BufRead, Write};
 
 use http::Method;
+use serde_json::Value;
 
 use super::account::AccountRequest;
 use super::archive::{ExtractedFiles, SeekRead};
 use super::error::{ArchiveFault, PackageError};
 use super::upload::Upload;
-use crate::record::ArtifactRecord;
+use crate::record::{ArtifactRecord, LabelEdit, StoredRecord};
 
 /// Reads the requests that publish packages of one kind, and the archives in them.
 pub trait UploadReader: Sync {
@@ -23,7 +24,12 @@ pub trait UploadReader: Sync {
     }
 
     /// Reads all of an upload's body.
-    fn read(&self, request: UploadRequest<'_>) -> Result<Upload, PackageError>;
+    fn read(&self, request: UploadRequest<'_>) -> Result<Submission, PackageError>;
+
+    /// Classifies a read of `path` below the mirror that asks for the labels of a package, and is no request of an install.
+    fn label_read_at(&self, _path: &str, _query: Option<&str>) -> Option<LabelRead> {
+        None
+    }
 
     /// Whether the file at `path` in the archive `file_name` may describe a package of this kind.
     fn is_metadata(&self, file_name: &str, path: &str) -> bool;
@@ -58,8 +64,30 @@ pub enum PackageWrite {
     Form,
     /// An upload of this package.
     Upload(String),
+    /// Points this tag, which comes second, of this package at the version in the body.
+    SetTag(String, String),
+    /// Removes this tag, which comes second, of this package.
+    RemoveTag(String, String),
     /// Any other change of this package.
     Change(String),
+}
+
+/// What the body of an upload brings.
+#[derive(Debug)]
+pub enum Submission {
+    /// A file of a version.
+    Archive(Upload),
+    /// A change of published versions.
+    Edit(LabelEdit),
+}
+
+/// A request for the labels of a package.
+#[derive(Debug)]
+pub struct LabelRead {
+    /// The package.
+    pub name: String,
+    /// Makes the answer from the package's own versions.
+    pub answer: fn(&[&StoredRecord]) -> Value,
 }
 
 /// An upload that is to be read.
@@ -81,7 +109,10 @@ impl PackageWrite {
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Form => None,
-            Self::Upload(name) | Self::Change(name) => Some(name),
+            Self::Upload(name)
+            | Self::SetTag(name, _)
+            | Self::RemoveTag(name, _)
+            | Self::Change(name) => Some(name),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The role in which records answer a request, and the form of the responses for an own name.
-use http::header::{AUTHORIZATION, CACHE_CONTROL};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Response};
+use serde_json::Value;
 use straightway_caching::Forward;
 use straightway_mirrors::{Preset, UpstreamLocation};
 
@@ -99,6 +100,12 @@ impl<'a> OwnResponder<'a> {
     pub(crate) fn send_page(&self, mut page: ProxyResponse) -> ProxyResponse {
         page.result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
         mark_as_derived(finish(self.reader.client_request, self.preset, page), None)
+    }
+
+    pub(crate) fn send_json(&self, document: &Value) -> ProxyResponse {
+        let mut response = Response::new(document.to_string());
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        self.respond(response)
     }
 
     pub(crate) fn not_found(&self, message: &str) -> ProxyResponse {

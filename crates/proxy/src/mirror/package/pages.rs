@@ -27,6 +27,7 @@ use straightway_mirrors::{Resource, Rewrite, StorageForm};
 use super::made_pages::{
     MadePage, MadePages, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
+use super::own_versions::own_additions;
 use super::release_tables::{ReleaseTables, with_weight};
 use super::written::WrittenCaches;
 use crate::bounded_table::BoundedTable;
@@ -118,15 +119,12 @@ impl PackagePages<'_> {
             let unkept = versions.iter().copied().filter(|record| !record.is_kept);
             let stored_by_link =
                 self.check_links_stored(records, unkept.flat_map(links_of).collect()).await;
-            let mut additions = Vec::new();
-            for record in versions {
+            let with_links = versions.into_iter().filter_map(|record| {
                 let mut links: Vec<_> = links_of(record).into_iter().enumerate().collect();
                 links.retain(|(_, link)| stored_by_link.get(link) != Some(&false));
-                if !links.is_empty() {
-                    let tags = record.tags.keys().cloned().collect();
-                    additions.push(PageAddition { record: record.artifact.clone(), tags, links });
-                }
-            }
+                (!links.is_empty()).then_some((record, links))
+            });
+            let additions = own_additions(with_links.collect());
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::Override) };
             Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
         };

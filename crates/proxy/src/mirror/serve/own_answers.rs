@@ -2,8 +2,9 @@
 use futures_util::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
-use straightway_mirrors::Family;
+use straightway_mirrors::package::LabelRead;
 use straightway_mirrors::push::error_document;
+use straightway_mirrors::{ArtifactName, Family};
 
 use super::service::MirrorService;
 use crate::ProxyResponse;
@@ -13,7 +14,7 @@ use crate::mirror::image::{RecordedImage, answer_unlisted};
 use crate::mirror::kept::{NOT_FOUND_MESSAGE, OwnResponder, RecordRole, UNPUBLISHED_MESSAGE};
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::package::{PackagePages, RecordedPackage};
-use crate::mirror::responses::{answer_without_origin, local_response};
+use crate::mirror::responses::{ResponseDependencies, answer_without_origin, local_response};
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, OWN_HEADER};
@@ -43,6 +44,13 @@ impl MirrorService {
             }
             if query.is_some() {
                 return Ok(responder.respond(preset.refusal(responder.path(), READ_ONLY_MESSAGE)));
+            }
+            let uploads = preset.family().uploads();
+            let parameters = client.original.path_and_query.query();
+            if let Some(read) =
+                uploads.and_then(|it| it.label_read_at(responder.path(), parameters))
+            {
+                return answer_with_labels(&responder, read).await;
             }
             let MirrorRouting::Cached(located) = locate(client) else {
                 return Ok(responder.not_found(NOT_FOUND_MESSAGE));
@@ -128,4 +136,26 @@ impl MirrorService {
                 .await
                 .is_some_and(|name| !is_hidden(&name))
     }
+}
+
+async fn answer_with_labels(responder: &OwnResponder<'_>, read: LabelRead) -> MirrorResult {
+    let name = ArtifactName {
+        kind: responder.preset,
+        repository: read.name,
+        version: None,
+        is_beginning: false,
+    };
+    let records = RecordReader::load_named(responder.reader, name).await;
+    let records = responder.if_published(records).await?;
+    let versions = match &records {
+        Some(records) => records.listed_versions().await,
+        None => Vec::new(),
+    };
+    if versions.is_empty() {
+        return Ok(responder.not_found(UNPUBLISHED_MESSAGE));
+    }
+    let mut response = responder.send_json(&(read.answer)(&versions));
+    // A client decides by this answer what to change, and may have changed it through another member just before.
+    ResponseDependencies::prevent_reuse(&mut response);
+    Ok(response)
 }

@@ -173,7 +173,11 @@ fn a_bad_name_or_tag_changes_nothing() {
     refuses(&model.artifact(), "a", "@VERSION");
     refuses(&unkept.versioned(), "a", "is not kept");
     refuses("huggingface:org/demo@fedcba98", "a", "nothing that is stored");
-    refuses(&services.publish(Npm, "demo").versioned(), "a", "neither a model nor an image");
+    refuses(
+        &services.publish(Npm, "demo").versioned(),
+        "a",
+        "400 Bad Request: npm:demo@1.0.0 is no own version",
+    );
     assert_eq!(site.run(&["history", "--json"]), history);
 }
 

@@ -1,6 +1,7 @@
 //! The ways in for a team's own packages: `import FILE...`, and the uploads of package managers.
 pub(crate) mod archives;
 mod imports;
+mod labels;
 mod logins;
 mod neighbours;
 #[path = "../../../../mirrors/tests/mirrors/packing.rs"]

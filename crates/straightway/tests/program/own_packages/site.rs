@@ -24,9 +24,13 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn start(more_settings: &str) -> Self {
-        let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let service =
             Origin::answering(|asked| Reply::status(if asked.method == "GET" { 404 } else { 202 }));
+        Self::in_front_of(service, more_settings)
+    }
+
+    pub(super) fn in_front_of(service: Origin, more_settings: &str) -> Self {
+        let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let url = service.url();
         let settings = format!(
             "{more_settings}
@@ -60,6 +64,13 @@ impl Site {
         let file = self.folder.path().join("straightway.toml");
         fs::write(&file, edit(&fs::read_to_string(&file).unwrap())).unwrap();
         self.run(&["reload"]).unwrap()
+    }
+
+    /// Sends the bearer token `login`, unless that is empty.
+    pub(super) fn get_as(&self, login: &str, path: &str) -> Answer {
+        let bearer = format!("Bearer {login}");
+        let headers = Vec::from_iter((!login.is_empty()).then_some(("authorization", &*bearer)));
+        self.node.client().request("GET", path, &headers, None).unwrap()
     }
 
     pub(super) fn get(&self, path: &str) -> Answer {

@@ -8,17 +8,23 @@ use super::packing::{FORM_TYPE, form_of, npm_document};
 use super::site::{Site, TOKENS};
 use crate::support::pattern;
 
-fn form(name: &str, version: &str, content: &[u8]) -> Vec<u8> {
+pub(super) fn form(name: &str, version: &str, content: &[u8]) -> Vec<u8> {
     let (file_name, archive) = wheel(name, version, "py3-none-any", content);
     form_of(&[(":action", "file_upload"), ("name", name)], (&file_name, &archive), &[])
 }
 
-fn document(name: &str, version: &str, tag: &str, content: &[u8]) -> Vec<u8> {
+pub(super) fn document(name: &str, version: &str, tag: &str, content: &[u8]) -> Vec<u8> {
     npm_document(name, version, tag, &tarball(name, version, content).1).to_string().into_bytes()
 }
 
 /// Sends a `request` such as `PUT /path`, with the bearer token `login` unless that is empty.
-fn send(site: &Site, request: &str, login: &str, more: &[(&str, &str)], body: &[u8]) -> Answer {
+pub(super) fn send(
+    site: &Site,
+    request: &str,
+    login: &str,
+    more: &[(&str, &str)],
+    body: &[u8],
+) -> Answer {
     let (method, path) = request.split_once(' ').unwrap();
     let bearer = format!("Bearer {login}");
     let mut headers = more.to_vec();
@@ -26,12 +32,12 @@ fn send(site: &Site, request: &str, login: &str, more: &[(&str, &str)], body: &[
     site.node.client().request(method, path, &headers, Some(body)).unwrap()
 }
 
-fn post(site: &Site, path: &str, login: &str, body: &[u8]) -> Answer {
+pub(super) fn post(site: &Site, path: &str, login: &str, body: &[u8]) -> Answer {
     send(site, &format!("POST {path}"), login, &[("content-type", FORM_TYPE)], body)
 }
 
 #[track_caller]
-fn assert_refused(answer: &Answer, status: u16, reason: &str) {
+pub(super) fn assert_refused(answer: &Answer, status: u16, reason: &str) {
     let error = answer.json()["error"].to_string();
     assert!(answer.status == status && error.contains(reason), "{}: {error}", answer.status);
 }
@@ -59,7 +65,7 @@ fn a_wheel_is_published_at_each_usual_url_and_never_replaced() {
 }
 
 #[test]
-fn npm_can_only_publish() {
+fn npm_publishes_and_cannot_unpublish() {
     let site = Site::start(TOKENS);
     let put =
         |path: &str, body: &[u8]| send(&site, &format!("PUT /npm/{path}"), "writer", &[], body);
@@ -80,9 +86,7 @@ fn npm_can_only_publish() {
         "PUT /npm/@acme%2fui",
         "PUT /npm/@acme%2fui/-rev/1",
         "DELETE /npm/@acme%2fui/-rev/1",
-        "GET /npm/@acme%2fui?write=true",
-        "GET /npm/-/package/@acme%2fui/dist-tags",
-        "PUT /npm/-/package/@acme%2fui/dist-tags/old",
+        "PUT /npm/-/package/@acme%2fui/dist-tags",
     ] {
         assert_refused(&send(&site, request, "writer", &[], b"{}"), 403, "straightway rm");
     }

@@ -9,8 +9,10 @@ use data_encoding::BASE64;
 use memchr::memchr2;
 use serde::Deserialize;
 
+use super::labels::deprecations_in;
 use crate::digest::{Algorithm, Digest};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
+use crate::preset::uploads::reader::Submission;
 use crate::preset::uploads::upload::Upload;
 use crate::record::RecordKind;
 
@@ -54,8 +56,11 @@ pub(super) fn read(
     name: Option<&str>,
     body: &mut dyn BufRead,
     tarball: &mut dyn Write,
-) -> Result<Upload, PackageError> {
+) -> Result<Submission, PackageError> {
     let (json, len) = split_off_tarball(body, tarball)?;
+    let Some(len) = len else {
+        return deprecations_in(&json).map(Submission::Edit).ok_or(PackageError::NoTarball);
+    };
     let document: PublishDocument = serde_json::from_slice(&json).map_err(|_| MALFORMED)?;
     let attachment = document.attachments.into_iter().find(|(name, _)| is_tarball(name.as_bytes()));
     let (file_name, Attachment { length }) = attachment.ok_or(MALFORMED)?;
@@ -74,7 +79,7 @@ pub(super) fn read(
     let integrity = dist.integrity.iter().flat_map(|text| text.split_whitespace().take(MAX_ITEMS));
     let shasum = dist.shasum.iter().map(|hex| Digest::from_hex(Algorithm::Sha1, hex));
     let digests: Option<_> = integrity.map(parse_integrity).chain(shasum).collect();
-    Ok(Upload {
+    Ok(Submission::Archive(Upload {
         archive: 0..len,
         file_name,
         names: document.name.into_iter().chain(name.map(str::to_owned)).collect(),
@@ -82,7 +87,7 @@ pub(super) fn read(
         tags: document.tags.into_keys().collect(),
         version: Some(version),
         ..Upload::new(RecordKind::Npm)
-    })
+    }))
 }
 
 /// Tells the tarball from its provenance, which is an attachment too.
@@ -100,12 +105,12 @@ fn parse_integrity(text: &str) -> Option<Digest> {
     Digest::from_base64(algorithm, base64)
 }
 
-/// Returns the JSON with an empty string in place of the tarball, and the tarball's length. It follows only strings and brackets, and
+/// Returns the JSON with an empty string in place of the tarball, and the length of the tarball if there is one. It follows only strings and brackets, and
 /// leaves all other checks to the parser.
 fn split_off_tarball(
     body: &mut dyn BufRead,
     tarball: &mut dyn Write,
-) -> Result<(Vec<u8>, u64), PackageError> {
+) -> Result<(Vec<u8>, Option<u64>), PackageError> {
     let mut json = Vec::new();
     let mut depth = 0_usize;
     // The places in `json` of the latest keys at the three outer levels, and of the latest string.
@@ -148,8 +153,8 @@ fn split_off_tarball(
         }
     }
     match tarball_len {
-        None if depth == 0 && json.trim_ascii().starts_with(b"{") => Err(PackageError::NoTarball),
-        Some(len) if item_count <= MAX_ITEMS => Ok((json, len)),
+        None if depth == 0 && json.trim_ascii().starts_with(b"{") => Ok((json, None)),
+        Some(len) if item_count <= MAX_ITEMS => Ok((json, Some(len))),
         _ => Err(MALFORMED),
     }
 }

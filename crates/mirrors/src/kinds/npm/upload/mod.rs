@@ -1,48 +1,63 @@
-//! The requests with which npm, pnpm and Yarn publish a version and log in.
+//! The requests with which npm, pnpm and Yarn publish a version, change its labels, search and log in.
 mod account;
 mod document;
+mod labels;
 mod tarball;
 
 use http::Method;
-use percent_encoding::percent_decode_str;
 
 use self::account::NpmAccountRequest;
+use super::paths::package_of;
 use super::preset::Npm;
+use crate::path::percent_decode;
 use crate::preset::uploads::account::AccountRequest;
 use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, is_zip};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
-use crate::preset::uploads::reader::{ArchiveDescriber, PackageWrite, UploadReader, UploadRequest};
-use crate::preset::uploads::upload::Upload;
+use crate::preset::uploads::reader::{
+    ArchiveDescriber, LabelRead, PackageWrite, Submission, UploadReader, UploadRequest,
+};
 use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::ArtifactRecord;
+
+/// Followed by a package, and by what the registry knows about it beside its document.
+const PACKAGE_FOLDER: &str = "-/package/";
 
 impl UploadReader for Npm {
     fn takes_forms(&self) -> bool {
         false
     }
 
-    fn write_at(&self, method: &Method, path: &str, query: Option<&str>) -> Option<PackageWrite> {
-        let path = path.trim_matches('/');
-        // npm begins other changes with such a read, and would report a 404 as a missing package.
-        let begins_change = query == Some("write=true")
-            || path.starts_with("-/package/") && path.ends_with("/dist-tags");
-        if method.is_safe() && !begins_change {
+    fn write_at(&self, method: &Method, path: &str, _query: Option<&str>) -> Option<PackageWrite> {
+        if method.is_safe() {
             return None;
         }
-        let location = UpstreamLocation { host: None, path: path.to_owned(), query: None };
-        let name = self.subject(&location)?.repository;
-        if method == Method::PUT && percent_decode_str(path).eq(name.bytes()) {
-            Some(PackageWrite::Upload(name))
-        } else {
-            Some(PackageWrite::Change(name))
+        let path = path.trim_matches('/');
+        let name = self.subject(&UpstreamLocation::from_path(path, None))?.repository;
+        let path = percent_decode(path);
+        let tag = after_tags_folder(&path).and_then(|rest| rest.strip_prefix('/'));
+        Some(match (method, tag.map(str::to_owned)) {
+            (&Method::PUT | &Method::POST, Some(tag)) => PackageWrite::SetTag(name, tag),
+            (&Method::DELETE, Some(tag)) => PackageWrite::RemoveTag(name, tag),
+            (&Method::PUT, None) if path == name => PackageWrite::Upload(name),
+            _ => PackageWrite::Change(name),
+        })
+    }
+
+    fn label_read_at(&self, path: &str, query: Option<&str>) -> Option<LabelRead> {
+        let path = percent_decode(path.trim_matches('/'));
+        if after_tags_folder(&path) == Some("") {
+            let name = package_of(path.strip_prefix(PACKAGE_FOLDER)?).to_owned();
+            return Some(LabelRead { name, answer: labels::tag_list });
         }
+        (query == Some("write=true") && package_of(&path) == path)
+            .then(|| LabelRead { name: path.into_owned(), answer: labels::document_to_edit })
     }
 
     fn account_request(&self, path: &str) -> Option<Box<dyn AccountRequest>> {
         Some(Box::new(NpmAccountRequest::at(path)?))
     }
 
-    fn read(&self, request: UploadRequest<'_>) -> Result<Upload, PackageError> {
+    fn read(&self, request: UploadRequest<'_>) -> Result<Submission, PackageError> {
         document::read(request.name, request.body, request.output)
     }
 
@@ -70,4 +85,10 @@ impl UploadReader for Npm {
     fn stamp(&self, record: &mut ArtifactRecord, time: &str) {
         record.time.get_or_insert_with(|| time.to_owned());
     }
+}
+
+/// What follows `-/package/NAME/dist-tags` in a percent-decoded path.
+fn after_tags_folder(path: &str) -> Option<&str> {
+    let rest = path.strip_prefix(PACKAGE_FOLDER)?;
+    rest[package_of(rest).len()..].strip_prefix("/dist-tags")
 }

@@ -8,8 +8,7 @@ use self::distribution::{SOURCE_METADATA, WHEEL_METADATA, is_source_metadata, is
 use super::preset::PyPi;
 use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, is_zip};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
-use crate::preset::uploads::reader::{PackageWrite, UploadReader, UploadRequest};
-use crate::preset::uploads::upload::Upload;
+use crate::preset::uploads::reader::{PackageWrite, Submission, UploadReader, UploadRequest};
 use crate::record::ArtifactRecord;
 
 impl UploadReader for PyPi {
@@ -21,8 +20,8 @@ impl UploadReader for PyPi {
         (!method.is_safe()).then_some(PackageWrite::Form)
     }
 
-    fn read(&self, request: UploadRequest<'_>) -> Result<Upload, PackageError> {
-        form::read(request)
+    fn read(&self, request: UploadRequest<'_>) -> Result<Submission, PackageError> {
+        form::read(request).map(Submission::Archive)
     }
 
     fn is_metadata(&self, file_name: &str, path: &str) -> bool {

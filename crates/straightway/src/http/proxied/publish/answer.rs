@@ -36,11 +36,11 @@ pub(super) fn refused(problem: Problem, is_form: bool) -> Response<Body> {
     response
 }
 
-/// Refuses `npm unpublish`, `npm deprecate`, `npm dist-tag` and the like.
+/// Refuses `npm unpublish`, `npm owner` and the like.
 pub(super) fn unchangeable(route: &Route, name: &str) -> Problem {
     let kind = route.preset().map_or("", |preset| preset.about().name);
     let detail = format!(
-        "{name} is an own package of this mirror, which {kind} can only publish, view and install; publish a new version, or remove one with straightway rm {kind}:{name}@VERSION"
+        "{name} is an own package of this mirror, which {kind} can only publish, tag, deprecate and read; publish a new version, or remove one with straightway rm {kind}:{name}@VERSION"
     );
     Problem::new(StatusCode::FORBIDDEN, detail)
 }

@@ -1,5 +1,6 @@
 //! Uploads of packages at a route with own names: publishes those of reserved names, and decides which others go on to the service.
 mod answer;
+mod labels;
 mod rights;
 mod room;
 mod store;
@@ -14,9 +15,9 @@ use http::{Extensions, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
 use straightway_mirrors::package::{
-    PackageError, PackageWrite, UploadReader, UploadRequest, describe_upload,
+    PackageError, PackageWrite, Submission, UploadReader, UploadRequest, describe_upload,
 };
-use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::record::{ArtifactRecord, LabelEdit};
 use straightway_proxy::{Proxy, Route, UploadedNames};
 
 use self::rights::UploadRights;
@@ -35,6 +36,7 @@ use crate::state::NodeState;
 /// What becomes of a received body.
 enum Received {
     Package(Box<ArtifactRecord>, SpooledRange),
+    Edit(String, LabelEdit),
     ForService(UploadedNames, SpooledRange),
 }
 
@@ -101,6 +103,10 @@ pub(super) async fn handle(
                 store::publish(exchange, proxy, &route, &parts, *package, archive).await?;
                 Ok(answer::published())
             }
+            Received::Edit(name, edit) => {
+                labels::edit(exchange, route, &parts, name, edit).await?;
+                Ok(answer::published())
+            }
             Received::ForService(names, body) => {
                 pass_on(exchange, proxy, route, parts, (names, body)).await
             }
@@ -118,6 +124,18 @@ async fn receive(
 ) -> Result<Received, Problem> {
     match &write {
         PackageWrite::Change(name) => return Err(answer::unchangeable(&rights.route, name)),
+        PackageWrite::SetTag(name, tag) => {
+            rights.check_edit()?;
+            let version = labels::read_version(exchange, body).await?;
+            return Ok(Received::Edit(
+                name.clone(),
+                LabelEdit::SetTag { tag: tag.clone(), version },
+            ));
+        }
+        PackageWrite::RemoveTag(name, tag) => {
+            rights.check_edit()?;
+            return Ok(Received::Edit(name.clone(), LabelEdit::RemoveTag(tag.clone())));
+        }
         PackageWrite::Upload(name) => rights.check_name(name)?,
         PackageWrite::Form => rights.check_any()?,
     }
@@ -153,7 +171,12 @@ fn read_upload(
         (Err(PackageError::NoTarball), Some(name)) => {
             return Err(answer::unchangeable(&rights.route, name));
         }
-        (upload, _) => upload?,
+        (submission, _) => match submission? {
+            Submission::Archive(upload) => upload,
+            Submission::Edit(edit) => {
+                return Ok(Received::Edit(name.unwrap_or_default().to_owned(), edit));
+            }
+        },
     };
     if name.is_none() && !names.iter().any(|name| rights.route.reserves(name)) {
         return Ok(Received::ForService(UploadedNames(names), spool.finish()?));

@@ -57,6 +57,11 @@ impl UploadRights {
         if matches!(self.pass_on, Some(Ok(()))) { Ok(()) } else { self.publish.clone() }
     }
 
+    /// Fails if the client may change no package. The change itself checks the paths of its versions.
+    pub(super) fn check_edit(&self) -> Result<(), Problem> {
+        self.publish.clone()
+    }
+
     pub(super) fn check_name(&self, name: &str) -> Result<(), Problem> {
         if self.route.reserves(name) {
             self.publish.clone()?;

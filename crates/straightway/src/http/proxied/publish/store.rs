@@ -45,7 +45,7 @@ pub(super) async fn publish(
             mode: ImportMode::Artifacts,
             keep: None,
             skips_missing: false,
-            purpose: ImportPurpose::Publish,
+            purpose: ImportPurpose::Upload,
             is_dry_run: false,
         };
         let outcome =
