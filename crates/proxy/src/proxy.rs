@@ -439,7 +439,13 @@ impl Proxy {
                     let room_bytes = store.max_storable_bytes();
                     let slice_len = store.slice_len();
                     let rules = self.routes.load().rule_fingerprints();
-                    Ok(json!(StripeOffer { slice_len, room_bytes, decodes_gzip: true, rules }))
+                    Ok(json!(StripeOffer {
+                        slice_len,
+                        room_bytes,
+                        decodes_gzip: true,
+                        serves_own_metadata: true,
+                        rules
+                    }))
                 }
                 ProxyCall::Certificate => return None,
                 ProxyCall::Revoke(revocation) => {

@@ -14,6 +14,7 @@ use straightway_proxy::redacted;
 use straightway_proxy::transfer::BundleOperator;
 
 use super::commit::{KeepCommitter, TagSource};
+use super::own::is_own_metadata;
 use super::records::{LedgerAdditions, RecordWithRoute, RecordWriter};
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, WantedKeep};
@@ -102,6 +103,11 @@ impl KeepMaker {
         let KeepRequest { host, mut keeps, lease } = request;
         self.ledger.require_current().await?;
         self.members.wait_for_writes().await;
+        let routes = self.proxy.routes();
+        for keep in &mut keeps {
+            let ledger = self.ledger.read();
+            keep.files.retain(|file| !is_own_metadata(&ledger, &routes, &host, &file.path));
+        }
         let holds: Vec<_> = keeps.iter().map(hold_of).collect();
         let paths_of = |(keep, hold): (&mut WantedKeep, &NewHold)| WantedPaths {
             name: hold.name.to_string(),
@@ -110,8 +116,7 @@ impl KeepMaker {
             files: std::mem::take(&mut keep.files),
         };
         let wanted_paths: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
-        let mut resolved_paths =
-            resolve(Some(&self.files), &self.proxy.routes(), &wanted_paths).await;
+        let mut resolved_paths = resolve(Some(&self.files), &routes, &wanted_paths).await;
         for (hold, paths) in holds.iter().zip(&mut resolved_paths).filter(|_| lease.is_some()) {
             drop_unstored_tag_paths(&self.ledger.read(), &hold.name, paths);
         }

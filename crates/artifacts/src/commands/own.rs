@@ -6,17 +6,17 @@ use std::time::Duration;
 use straightway_ledger::{
     Action, Command, Discard, Item, LeaseId, Ledger, Removal, RepositoryId, Text,
 };
-use straightway_mirrors::Family;
 use straightway_mirrors::record::ArtifactRecord;
-use straightway_proxy::Route;
+use straightway_mirrors::{Family, UpstreamLocation};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeepablePath;
+use straightway_proxy::{Route, Routes};
 use tokio::time::{Instant, sleep};
 
 use crate::bundle::{RecordWithMirror, image_name, repository_of};
 use crate::error::KeepError;
 use crate::keep::Keeps;
-use crate::ledger::{Requester, SiteLedger, has_own_names_of};
+use crate::ledger::{Requester, SiteLedger, has_own_names_of, mirror_of};
 use crate::proxy_slot::ProxySlot;
 
 /// How long an import waits for an earlier one that publishes a file of the same name.
@@ -74,6 +74,11 @@ impl OwnNames {
         self.ledger.may_have_own_names() && self.ledger.read().has_own_names()
     }
 
+    /// Whether the mirror `route` reserves `name`, or has an own version of it as far as this member knows. Does not wait.
+    pub fn is_own_name(&self, route: &Route, name: &str) -> bool {
+        is_own_name(&self.ledger.read(), route, name)
+    }
+
     /// Whether any name may have an own version at the mirror `route`. Does not wait.
     pub fn may_have_own_names_at(&self, route: &Route) -> bool {
         if self.ledger.may_lack_own_names() {
@@ -89,6 +94,22 @@ impl OwnNames {
                 && names.iter().any(|name| is_own(name))
         })
     }
+}
+
+fn is_own_name(ledger: &Ledger, route: &Route, name: &str) -> bool {
+    route.reserves(name)
+        || mirror_of(route).is_some_and(|it| ledger.is_own_name(&RepositoryId::new(it, name)))
+}
+
+/// Whether `path` at the node is that of an own wheel's metadata, which is taken from the wheel and is no file to keep.
+pub(super) fn is_own_metadata(ledger: &Ledger, routes: &Routes, host: &str, path: &str) -> bool {
+    let Ok(Some(route)) = routes.choose(host, path) else { return false };
+    let project = || {
+        let path = path.strip_prefix(&route.settings.path)?;
+        let archive = route.family()?.uploads()?.archive_of_metadata(path)?;
+        route.preset()?.subject(&UpstreamLocation::from_path(archive, None))
+    };
+    project().is_some_and(|project| is_own_name(ledger, route, &project.repository))
 }
 
 /// Makes the images of reserved names own ones, and refuses what the caller may not publish.

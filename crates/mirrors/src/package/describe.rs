@@ -5,6 +5,7 @@ use crate::bundle::{BundleContents, BundleError, LayoutWriter};
 use crate::kinds::PRESETS;
 use crate::preset::uploads::archive::{SeekRead, extract_tar, extract_zip, is_zip};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
+use crate::preset::uploads::reader::UploadReader;
 use crate::preset::uploads::upload::Upload;
 use crate::record::ArtifactRecord;
 
@@ -28,6 +29,19 @@ pub fn describe_upload(
         package.tags = upload.tags;
     }
     Ok(package)
+}
+
+/// Returns the one file of metadata in the zip archive `input`, such as a wheel's `METADATA`. It reads only that and the directory.
+pub fn read_metadata(
+    reader: &dyn UploadReader,
+    file_name: &str,
+    input: &mut dyn SeekRead,
+) -> Result<Vec<u8>, PackageError> {
+    let found = extract_zip(input, &|path| reader.is_metadata(file_name, path));
+    match <[_; 1]>::try_from(found.map_err(|fault| fault.of(file_name))?) {
+        Ok([(_, metadata)]) => Ok(metadata),
+        Err(_) => Err(ArchiveFault::NoMetadata("single file of metadata").of(file_name)),
+    }
 }
 
 /// Makes the metadata of a bundle from results of [`describe_package`], of which several may belong to one version.

@@ -87,6 +87,9 @@ pub(crate) struct StripeOffer {
     /// Whether the member decodes a mirror's compressed documents for the clients that need it.
     #[serde(default)]
     pub(crate) decodes_gzip: bool,
+    /// Whether the member serves the metadata of own wheels.
+    #[serde(default)]
+    pub(crate) serves_own_metadata: bool,
     /// The fingerprint of each mirror's rules, by the name of its route. An earlier release states none.
     #[serde(default)]
     pub(crate) rules: BTreeMap<String, String>,
@@ -108,6 +111,8 @@ pub(crate) struct Peers {
     contacted_members: BoundedTable<(), 1024>,
     /// The last result of [`Self::all_decode_gzip`], and its time.
     gzip_support: Mutex<Option<(bool, Instant)>>,
+    /// The same for [`Self::all_serve_own_metadata`].
+    own_metadata_support: Mutex<Option<(bool, Instant)>>,
 }
 
 impl Peers {
@@ -122,6 +127,7 @@ impl Peers {
             former_owner_misses: AtomicU64::default(),
             contacted_members: BoundedTable::default(),
             gzip_support: Mutex::default(),
+            own_metadata_support: Mutex::default(),
         }
     }
 
@@ -245,18 +251,32 @@ impl Peers {
         Some((member_count, min_capacity))
     }
 
-    /// Whether all members have stated [`StripeOffer::decodes_gzip`]. Once true, it stays so while members are away.
+    /// Whether all members have stated [`StripeOffer::decodes_gzip`].
     pub(crate) async fn all_decode_gzip(&self) -> bool {
-        let mut support = self.gzip_support.lock().await;
+        self.all_state(&self.gzip_support, |offer| offer.decodes_gzip).await
+    }
+
+    /// Whether all members have stated [`StripeOffer::serves_own_metadata`].
+    pub(crate) async fn all_serve_own_metadata(&self) -> bool {
+        self.all_state(&self.own_metadata_support, |offer| offer.serves_own_metadata).await
+    }
+
+    /// Whether the offers of all members have a feature. Once true, it stays so while members are away.
+    async fn all_state(
+        &self,
+        support: &Mutex<Option<(bool, Instant)>>,
+        has_feature: fn(StripeOffer) -> bool,
+    ) -> bool {
+        let mut support = support.lock().await;
         match *support {
             Some((true, _)) => true,
             Some((false, asked_at)) if asked_at.elapsed() < UPGRADE_CHECK_INTERVAL => false,
             _ if self.has_unreachable_member() => false,
             _ => {
                 let mut offers = self.collect_offers().await.into_iter();
-                let all_decode = offers.all(|offer| offer.is_some_and(|offer| offer.decodes_gzip));
-                *support = Some((all_decode, Instant::now()));
-                all_decode
+                let all_have_it = offers.all(|offer| offer.is_some_and(has_feature));
+                *support = Some((all_have_it, Instant::now()));
+                all_have_it
             }
         }
     }

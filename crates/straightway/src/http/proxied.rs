@@ -47,7 +47,7 @@ pub(super) async fn handle(
     exchange: &Arc<Exchange>,
     proxy: &Arc<Proxy>,
     route: Arc<Route>,
-    parts: Parts,
+    mut parts: Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     if parts.method.as_str() == "PURGE" {
@@ -66,7 +66,7 @@ pub(super) async fn handle(
         return Err(problem);
     }
     if is_read && !exchange.client.is_member() {
-        own_paths::resolve(exchange, &route, &parts)?;
+        own_paths::resolve(exchange, &route, &mut parts)?;
     }
     let mut may_write = true;
     // A member's writes store the files of an import, which it has checked itself.

@@ -33,6 +33,9 @@ mod nodes;
 mod objects;
 mod offline;
 mod origins;
+#[path = "../../../mirrors/tests/mirrors/packing.rs"]
+#[allow(dead_code, reason = "other tests use the rest")]
+mod packing;
 mod partition;
 mod peers;
 #[path = "../process/mod.rs"]

@@ -10,6 +10,7 @@ use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::random_bytes;
 
 use crate::nodes::{Nodes, Setup, insist};
+use crate::packing::{npm_document, tar_gz_of, zip_of};
 use crate::process::body_of;
 use crate::replicas::site::{ClusterSite, Shipment, WARM, eventually, printed};
 use crate::scripted::pushes::Pipeline;
@@ -328,6 +329,63 @@ fn an_upgraded_member_takes_pushes_that_all_members_serve() {
     site.run(OLD, &prune);
     assert_eq!(balanced.tags(), ["1b", "2", "3"]);
     assert!(["2", "3"].map(|tag| balanced.pull(tag).unwrap()) == layers[1..]);
+}
+
+#[test]
+fn an_upgrade_moves_no_tag_of_npm_and_offers_nothing_that_a_member_lacks() {
+    const PAGE: &str = "/npm/@acme%2fui";
+    let Some(previous) = previous_release() else { return };
+    let service = Origin::answering(|_| Reply::status(404));
+    let route = |(kind, names)| {
+        format!(
+            "[[route]]\nmirror = '{kind}'\norigin = '{}/{kind}/'\nown_names = '{names}'\n",
+            service.url()
+        )
+    };
+    let mut site =
+        mixed_site(previous, &[("npm", "@acme/*"), ("pypi", "acme")].map(route).concat(), &[]);
+    let publish = |site: &ClusterSite, at: usize, version: &str| {
+        let manifest = serde_json::json!({ "name": "@acme/ui", "version": version }).to_string();
+        let tarball = tar_gz_of(&[("package/package.json", manifest.as_bytes())]);
+        let body = npm_document("@acme/ui", version, "latest", &tarball).to_string();
+        let answer = site.nodes.node(at).client().request("PUT", PAGE, &[], Some(body.as_bytes()));
+        assert_eq!(answer.unwrap().status, 200);
+    };
+    let assert_all_show = |site: &ClusterSite, latest: &str, has_metadata: bool| {
+        for client in site.clients(None) {
+            eventually("the pages", || {
+                let tags = client.found(PAGE)?.json()["dist-tags"].take();
+                let page = client.found("/pypi/simple/acme/")?;
+                let is_right = tags["latest"] == latest
+                    && page.text().contains("core-metadata") == has_metadata;
+                if is_right { Ok(()) } else { Err(format!("{tags} {}", page.text())) }
+            });
+        }
+    };
+    let wheel = site.nodes.folder.path().join("acme-1-py3-none-any.whl");
+    fs::write(&wheel, zip_of(&[("acme-1.dist-info/METADATA", b"Name: acme\nVersion: 1\n")]))
+        .unwrap();
+    site.run(OLD, &["import", wheel.to_str().unwrap()]);
+    for (at, version, latest) in [
+        (OLD, "2.0.0", "2.0.0"),
+        (NEW, "1.0.0", "2.0.0"),
+        (NEW, "3.0.0", "3.0.0"),
+        (OLD, "1.1.0", "3.0.0"),
+    ] {
+        publish(&site, at, version);
+        assert_all_show(&site, latest, false);
+    }
+    let refusal = printed(&site.nodes.cli(NEW, &["tag", "npm:@acme/ui@1.0.0", "latest"]));
+    assert!(refusal.contains("upgrade the others"), "{refusal}");
+    for at in [1, OLD] {
+        upgrade(&mut site.nodes, at);
+        site.settle();
+    }
+    assert_all_show(&site, "3.0.0", true);
+    publish(&site, OLD, "1.2.0");
+    assert_all_show(&site, "1.2.0", true);
+    site.run(NEW, &["rm", "npm:@acme/ui@1.2.0"]);
+    assert_all_show(&site, "3.0.0", true);
 }
 
 #[test]

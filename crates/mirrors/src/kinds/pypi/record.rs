@@ -23,6 +23,8 @@ use crate::record::{PageRating, PageSyntax, StoredPage};
 use crate::releases::WITHDRAWN;
 
 const MAIN_INDEX: &str = "simple/";
+/// The folder of a file whose record names none.
+pub(super) const IMPORT_FOLDER: &str = "packages/";
 
 pub(crate) struct PypiRules;
 
@@ -97,7 +99,7 @@ impl KindRules for PypiRules {
     }
 
     fn path_of(&self, _release: &ArtifactRecord, file: &RecordedFile) -> String {
-        format!("{}{}", file.folder.as_deref().unwrap_or("packages/"), encoded_path(&file.name))
+        format!("{}{}", file.folder.as_deref().unwrap_or(IMPORT_FOLDER), encoded_path(&file.name))
     }
 
     fn list_path(&self, release: &ArtifactRecord) -> Option<String> {

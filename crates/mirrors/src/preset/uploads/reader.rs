@@ -31,6 +31,17 @@ pub trait UploadReader: Sync {
         None
     }
 
+    /// Returns where an own file is served, if `path` asks for it in the folder of another registry.
+    fn usual_file_path(&self, path: &str) -> Option<String>;
+
+    /// If `path` is that of an archive's [metadata](crate::package::read_metadata), returns that of the archive.
+    fn archive_of_metadata<'a>(&self, _path: &'a str) -> Option<&'a str> {
+        None
+    }
+
+    /// Makes a page offer the metadata of the files of an own `version`.
+    fn offer_metadata(&self, _version: &mut ArtifactRecord) {}
+
     /// Whether the file at `path` in the archive `file_name` may describe a package of this kind.
     fn is_metadata(&self, file_name: &str, path: &str) -> bool;
 

@@ -1,6 +1,7 @@
 //! The role in which records answer a request, and the form of the responses for an own name.
-use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, Response};
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::Value;
 use straightway_caching::Forward;
 use straightway_mirrors::{Preset, UpstreamLocation};
@@ -10,7 +11,7 @@ use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader};
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::pulls::{Pull, PullTable};
-use crate::mirror::responses::{ResponseDependencies, as_client, finish, local_response};
+use crate::mirror::responses::{ResponseDependencies, as_client, finish, local_response, set_body};
 use crate::reason::Reason;
 use crate::records::Ownership;
 use crate::request::ProxyRequest;
@@ -100,6 +101,23 @@ impl<'a> OwnResponder<'a> {
     pub(crate) fn send_page(&self, mut page: ProxyResponse) -> ProxyResponse {
         page.result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
         mark_as_derived(finish(self.reader.client_request, self.preset, page), None)
+    }
+
+    /// Sends the `metadata` that was taken from the stored `archive`, and changes only with that.
+    pub(crate) fn send_metadata(&self, metadata: Bytes, archive: &ProxyResponse) -> ProxyResponse {
+        let client = self.reader.client_request;
+        let etag = archive.head.headers().get(ETAG);
+        let mut head = Response::new(String::new());
+        head.headers_mut().extend(etag.map(|etag| (ETAG, etag.clone())));
+        head.headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+        if etag.is_some() && client.headers.get(IF_NONE_MATCH) == etag {
+            *head.status_mut() = StatusCode::NOT_MODIFIED;
+            return self.respond(head);
+        }
+        let mut response = self.respond(head);
+        set_body(client, &mut response, metadata);
+        response
     }
 
     pub(crate) fn send_json(&self, document: &Value) -> ProxyResponse {

@@ -4,6 +4,7 @@ mod index_versions;
 mod indexes;
 mod installs;
 mod made_pages;
+mod own_metadata;
 mod own_versions;
 mod pages;
 mod parts;

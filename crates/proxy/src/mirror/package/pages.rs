@@ -27,6 +27,7 @@ use straightway_mirrors::{Resource, Rewrite, StorageForm};
 use super::made_pages::{
     MadePage, MadePages, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
+use super::own_metadata::OwnMetadata;
 use super::own_versions::own_additions;
 use super::release_tables::{ReleaseTables, with_weight};
 use super::written::WrittenCaches;
@@ -56,6 +57,7 @@ pub(crate) struct PageCaches {
     plans: ResultCache<PagePlan>,
     pages: MadePages,
     pub(crate) written: WrittenCaches,
+    pub(super) own_metadata: OwnMetadata,
     /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
@@ -109,6 +111,11 @@ impl PackagePages<'_> {
     ) -> Result<Option<ProxyResponse>, OriginError> {
         let Some(page) = self.empty_page(records) else { return Ok(None) };
         let base = self.link_base();
+        // Behind a balancer, a client may ask any member for the metadata that this page offers.
+        let offers_metadata = match self.lookup.entries.members() {
+            Some(members) => Box::pin(members.all_serve_own_metadata()).await,
+            None => true,
+        };
         let make_plan = async move {
             let mut versions = records.listed_versions().await;
             versions.retain(|record| page.lists(&record.artifact));
@@ -124,13 +131,13 @@ impl PackagePages<'_> {
                 links.retain(|(_, link)| stored_by_link.get(link) != Some(&false));
                 (!links.is_empty()).then_some((record, links))
             });
-            let additions = own_additions(with_links.collect());
+            let additions = own_additions(with_links.collect(), offers_metadata);
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::Override) };
             Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
         };
         // Routes that differ only in their host may have one key for the page, but list other versions.
         let key = (
-            "own",
+            ("own", offers_metadata),
             self.lookup.client_request.route.id(),
             records.result_cache_key(),
             self.page_key(),

@@ -1,5 +1,6 @@
 //! The ways in for a team's own packages: `import FILE...`, and the uploads of package managers.
 pub(crate) mod archives;
+mod files;
 mod imports;
 mod labels;
 mod logins;

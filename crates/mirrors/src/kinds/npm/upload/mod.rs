@@ -7,7 +7,7 @@ mod tarball;
 use http::Method;
 
 use self::account::NpmAccountRequest;
-use super::paths::package_of;
+use super::paths::{package_of, tarball_name};
 use super::preset::Npm;
 use crate::path::percent_decode;
 use crate::preset::uploads::account::AccountRequest;
@@ -51,6 +51,14 @@ impl UploadReader for Npm {
         }
         (query == Some("write=true") && package_of(&path) == path)
             .then(|| LabelRead { name: path.into_owned(), answer: labels::document_to_edit })
+    }
+
+    fn usual_file_path(&self, path: &str) -> Option<String> {
+        let subject = self.subject(&UpstreamLocation::from_path(path, None));
+        let tarball = subject.filter(|subject| subject.file.is_some())?;
+        let name = &tarball.repository;
+        let usual_path = format!("{name}/-/{}", tarball_name(name, &tarball.version?));
+        (usual_path != percent_decode(path)).then_some(usual_path)
     }
 
     fn account_request(&self, path: &str) -> Option<Box<dyn AccountRequest>> {

@@ -5,7 +5,11 @@ mod form;
 use http::Method;
 
 use self::distribution::{SOURCE_METADATA, WHEEL_METADATA, is_source_metadata, is_wheel_metadata};
+use super::names::{METADATA_SUFFIX, is_archive};
 use super::preset::PyPi;
+use super::record::IMPORT_FOLDER;
+use crate::entry::fields_of;
+use crate::path::{file_name, parent};
 use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, is_zip};
 use crate::preset::uploads::error::{ArchiveFault, PackageError};
 use crate::preset::uploads::reader::{PackageWrite, Submission, UploadReader, UploadRequest};
@@ -22,6 +26,24 @@ impl UploadReader for PyPi {
 
     fn read(&self, request: UploadRequest<'_>) -> Result<Submission, PackageError> {
         form::read(request).map(Submission::Archive)
+    }
+
+    fn usual_file_path(&self, path: &str) -> Option<String> {
+        let name = file_name(path);
+        let is_file = is_archive(name.trim_end_matches(METADATA_SUFFIX));
+        (is_file && parent(path) != IMPORT_FOLDER).then(|| format!("{IMPORT_FOLDER}{name}"))
+    }
+
+    fn archive_of_metadata<'a>(&self, path: &'a str) -> Option<&'a str> {
+        path.strip_suffix(METADATA_SUFFIX).filter(|archive| is_wheel(archive))
+    }
+
+    fn offer_metadata(&self, release: &mut ArtifactRecord) {
+        for wheel in release.files.iter_mut().filter(|file| is_wheel(&file.name)) {
+            let mut fields = fields_of(wheel.entry.as_ref());
+            fields.insert("core-metadata".into(), true.into());
+            wheel.entry = Some(fields.into_iter().collect());
+        }
     }
 
     fn is_metadata(&self, file_name: &str, path: &str) -> bool {
