@@ -17,6 +17,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use serde_json::{Value, json};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
+use straightway_mirrors::package::PackageSearch;
 use straightway_mirrors::record::RecordKind;
 
 use crate::body::service::BodyService;
@@ -33,7 +34,7 @@ use crate::mirror::hub::{
 };
 use crate::mirror::kept::transfer::{BundleOperator, HolderClient, TransferError, TransferMirror};
 use crate::mirror::pulls::PullTable;
-use crate::mirror::serve::{Forwarder, MirrorHit, MirrorService};
+use crate::mirror::serve::{Forwarder, MirrorHit, MirrorService, answer_search};
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
@@ -358,6 +359,17 @@ impl Proxy {
     /// origin.
     pub fn is_stored_for_all<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, bool> {
         Box::pin(self.mirrors.is_stored_for_all(request))
+    }
+
+    /// Answers the `search` of `request` with the own packages whose page's path the client `may_read`, and with the service's results
+    /// if those come within seconds. Returns `None` if the client may read no own package, so that only the service can answer.
+    pub fn search<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        search: &'a dyn PackageSearch,
+        may_read: &'a (dyn Fn(&str) -> bool + Sync),
+    ) -> BoxFuture<'a, Option<ProxyResponse>> {
+        Box::pin(answer_search(&self.mirrors, request, search, may_read))
     }
 
     /// Serves a stored blob of a reserved image, although no record may list it yet. Call it only for clients that may push that image.

@@ -30,6 +30,11 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether any own version may exist. Lock-free, because every request of a mirror calls it.
     fn may_have_own_names(&self) -> bool;
 
+    /// The names that have an own version at any mirror, in order. Does not wait.
+    fn own_names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Whether `name` has an own version at the mirror `route`.
     fn ownership<'a>(
         &'a self,

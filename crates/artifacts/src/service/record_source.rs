@@ -73,6 +73,10 @@ impl RecordSource for MirrorRecords {
         self.ledger.may_have_own_names()
     }
 
+    fn own_names(&self) -> Vec<String> {
+        self.ledger.read().own_names().iter().map(ToString::to_string).collect()
+    }
+
     fn ownership<'a>(
         &'a self,
         name: &'a ArtifactName,

@@ -12,5 +12,6 @@ pub use crate::preset::uploads::error::{ArchiveFault, PackageError};
 pub use crate::preset::uploads::reader::{
     ArchiveDescriber, LabelRead, PackageWrite, Submission, UploadReader, UploadRequest,
 };
+pub use crate::preset::uploads::search::PackageSearch;
 pub use crate::preset::uploads::upload::Upload;
 pub use describe::{bundle_of_packages, describe_package, describe_upload, read_metadata};

@@ -7,6 +7,7 @@ pub(super) mod publish;
 pub(super) mod push;
 mod reply;
 mod request;
+mod search;
 mod spool;
 mod upload;
 
@@ -116,6 +117,12 @@ pub(super) async fn handle(
         && parts.headers.contains_key(CACHE_CONTROL)
     {
         Box::pin(require_stored(exchange, proxy, &route, &parts)).await?;
+    }
+    if let Some(search) = search::classify(&route, &parts)
+        && let Some(page) =
+            Box::pin(search::answer((exchange, proxy, &route), &parts, search)).await?
+    {
+        return Ok(page);
     }
     let request = build_request(exchange, route, parts);
     // Read the applied Raft log index before the cache lookup, so that the response is at least as recent as the index reported to the

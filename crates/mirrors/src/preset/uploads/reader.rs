@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::account::AccountRequest;
 use super::archive::{ExtractedFiles, SeekRead};
 use super::error::{ArchiveFault, PackageError};
+use super::search::PackageSearch;
 use super::upload::Upload;
 use crate::record::{ArtifactRecord, LabelEdit, StoredRecord};
 
@@ -28,6 +29,11 @@ pub trait UploadReader: Sync {
 
     /// Classifies a read of `path` below the mirror that asks for the labels of a package, and is no request of an install.
     fn label_read_at(&self, _path: &str, _query: Option<&str>) -> Option<LabelRead> {
+        None
+    }
+
+    /// Classifies a read of `path` below the mirror that searches for packages.
+    fn search_at(&self, _path: &str, _query: &str) -> Option<Box<dyn PackageSearch>> {
         None
     }
 

@@ -8,6 +8,7 @@ mod floating;
 mod forward;
 mod hot;
 mod own_answers;
+mod own_search;
 mod presenter;
 mod public_links;
 mod relay;
@@ -16,5 +17,6 @@ mod substitutes;
 
 pub(crate) use self::forward::Forwarder;
 pub use self::hot::MirrorHit;
+pub(crate) use self::own_search::answer_search;
 pub use self::public_links::use_public_links;
 pub(crate) use self::service::MirrorService;

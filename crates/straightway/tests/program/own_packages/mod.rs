@@ -8,5 +8,6 @@ mod neighbours;
 #[path = "../../../../mirrors/tests/mirrors/packing.rs"]
 mod packing;
 mod room;
+mod search;
 mod site;
 mod uploads;

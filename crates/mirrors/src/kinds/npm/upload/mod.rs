@@ -2,11 +2,13 @@
 mod account;
 mod document;
 mod labels;
+mod search;
 mod tarball;
 
 use http::Method;
 
 use self::account::NpmAccountRequest;
+use self::search::NpmSearch;
 use super::paths::{package_of, tarball_name};
 use super::preset::Npm;
 use crate::path::percent_decode;
@@ -16,6 +18,7 @@ use crate::preset::uploads::error::{ArchiveFault, PackageError};
 use crate::preset::uploads::reader::{
     ArchiveDescriber, LabelRead, PackageWrite, Submission, UploadReader, UploadRequest,
 };
+use crate::preset::uploads::search::PackageSearch;
 use crate::preset::{Preset as _, UpstreamLocation};
 use crate::record::ArtifactRecord;
 
@@ -51,6 +54,10 @@ impl UploadReader for Npm {
         }
         (query == Some("write=true") && package_of(&path) == path)
             .then(|| LabelRead { name: path.into_owned(), answer: labels::document_to_edit })
+    }
+
+    fn search_at(&self, path: &str, query: &str) -> Option<Box<dyn PackageSearch>> {
+        if path == "-/v1/search" { Some(Box::new(NpmSearch::from_query(query))) } else { None }
     }
 
     fn usual_file_path(&self, path: &str) -> Option<String> {
