@@ -14,6 +14,7 @@
 pub mod bundle;
 mod checksum;
 mod client_setup;
+mod description;
 mod digest;
 mod document;
 mod entry;
@@ -43,6 +44,7 @@ extern crate self as straightway_mirrors;
 
 pub use checksum::{Checksum, ChecksumAlgorithm};
 pub use client_setup::{ClientSetting, ClientSetup, ClientToken, LoginFile};
+pub use description::{Description, DescriptionReader, Readme};
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, RepodataFormat, Rewrite, Rewriter};
 pub use installs::{AuditedFiles, Guess, GuessedContent, InstallItem, InstallPlan, InstallRules};
@@ -51,6 +53,7 @@ pub use kinds::hub::api::{
     FileTable, HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner,
     SortedFiles, TableRow, is_linked_file, list_overrides, raw_pointer, raw_to_resolve_path,
 };
+pub use kinds::hub::card::read_card_description;
 pub use kinds::hub::lfs::LfsBatchResponse;
 pub use kinds::hub::paths::is_commit;
 pub use kinds::npm::audit::Audit;
@@ -59,6 +62,7 @@ pub use kinds::hub::xet::{
     HIDE_XET, XET_CHUNK_BYTES, XET_FOLDER, XET_THRESHOLD_BYTES, XetFile, XetRequest, XetRevision,
     XetTermLayout, announce_xet, chunk_header,
 };
+pub use kinds::oci::description::read_image_description;
 pub use kinds::oci::manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use kinds::{PRESETS, find_preset};
 pub use lfs::{LFS_JSON, LfsBatch, LfsObject};

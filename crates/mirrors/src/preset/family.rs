@@ -7,6 +7,7 @@ use super::plain::PlainFiles;
 use super::release_rules::ReleaseRules;
 use super::selection::{SelectError, Selection, WantedVersion};
 use super::uploads::reader::UploadReader;
+use crate::description::DescriptionReader;
 use crate::installs::InstallRules;
 use crate::kind::RecordKind;
 
@@ -65,6 +66,11 @@ pub trait PackageKind: Preset {
     /// Whether `file` only describes its version. Clients read such a file for versions that they do not install, so it is no pull.
     fn is_metadata(&self, _file: &str) -> bool {
         false
+    }
+
+    /// What reads the description of a version from its `file`. `None` if that file has none.
+    fn description_reader(&self, _file: &str) -> Option<DescriptionReader> {
+        None
     }
 
     /// How clients publish a team's own packages. `None` if the node cannot store any.

@@ -5,6 +5,7 @@ use granit_parser::{Event, Parser, ScalarStyle, StrInput};
 use serde_json::{Number, Value};
 use thiserror::Error;
 
+use crate::description::{Description, Readme, strings_in};
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, ServiceEntry};
 
 const MAX_DEPTH: usize = 32;
@@ -70,6 +71,21 @@ pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError
     description.insert("tags".into(), tags.into());
     description.insert("cardData".into(), card.into());
     Ok(Some(ServiceEntry::for_record(description, MAX_ENTRY_BYTES)))
+}
+
+/// Reads the tags and the text of a model card.
+pub fn read_card_description(_file_name: &str, readme: &[u8]) -> Option<Description> {
+    let text = decode(readme);
+    let text = text.trim_start_matches('\u{feff}').trim_start();
+    let yaml_lines = extract_front_matter(text).map_or(0, |yaml| yaml.lines().count() + 1);
+    let body: String = text.split_inclusive('\n').skip(yaml_lines).collect();
+    let fields = card_description(readme).ok().flatten().map(|entry| entry.fields());
+    let tags = fields.as_ref().and_then(|fields| fields.get("tags"));
+    Some(Description {
+        keywords: tags.map(strings_in).unwrap_or_default(),
+        readme: Readme::new(&body, true),
+        ..Description::default()
+    })
 }
 
 fn decode(bytes: &[u8]) -> String {

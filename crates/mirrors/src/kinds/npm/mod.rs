@@ -1,5 +1,6 @@
 //! npm: one document for each package, which lists its versions and their tarballs.
 pub(crate) mod audit;
+mod description;
 mod installs;
 mod lock;
 pub(crate) mod paths;

@@ -13,6 +13,7 @@ use super::table::{document_reader, search_tarball};
 use crate::client_setup::{
     ClientSetting, ClientSetup, ClientToken, LoginFile, plain_http_authority,
 };
+use crate::description::DescriptionReader;
 use crate::document::Rewrite;
 use crate::installs::InstallRules;
 use crate::path::{below_folders, file_name, percent_decode};
@@ -74,6 +75,10 @@ impl PackageKind for Npm {
 
     fn stored_kind(&self) -> Option<RecordKind> {
         Some(RecordKind::Npm)
+    }
+
+    fn description_reader(&self, _file: &str) -> Option<DescriptionReader> {
+        Some(super::description::read)
     }
 
     fn installs(&self) -> Option<&'static dyn InstallRules> {

@@ -5,6 +5,8 @@ use serde::Deserialize;
 
 /// The annotation that holds the digest of the image to which an attestation belongs.
 const ATTESTATION_ANNOTATION: &str = "vnd.docker.reference.digest";
+const CHART_CONFIG: &str = "application/vnd.cncf.helm.config.v1+json";
+const CHART_ARCHIVE: &str = "application/vnd.cncf.helm.chart.content.v1.tar+gzip";
 
 /// A multi-platform image index or a single-platform image manifest, in OCI or Docker schema 2 format.
 #[derive(Debug, Deserialize)]
@@ -29,6 +31,8 @@ pub struct ImageDescriptor {
     pub platform: Option<ImagePlatform>,
     /// Present if the content is embedded in the manifest, in which case some clients never request it.
     pub data: Option<serde::de::IgnoredAny>,
+    #[serde(rename = "mediaType")]
+    media_type: Option<String>,
     annotations: Option<HashMap<String, String>>,
     urls: Option<Vec<String>>,
 }
@@ -55,6 +59,18 @@ impl ImageManifest {
     pub fn blobs(&self) -> impl Iterator<Item = &ImageDescriptor> {
         let blobs = self.config.iter().chain(self.layers.iter().flatten());
         blobs.filter(|blob| blob.urls.as_ref().is_none_or(Vec::is_empty))
+    }
+
+    /// Whether this is the manifest of a Helm chart.
+    pub fn is_chart(&self) -> bool {
+        self.config.iter().any(|config| config.media_type.as_deref() == Some(CHART_CONFIG))
+    }
+
+    /// The blobs that have a description: the configuration, and the archive of a chart.
+    pub fn describing_blobs(&self) -> impl Iterator<Item = &ImageDescriptor> {
+        let mut layers = self.layers.iter().flatten();
+        let archive = layers.find(|layer| layer.media_type.as_deref() == Some(CHART_ARCHIVE));
+        self.config.iter().chain(archive)
     }
 }
 

@@ -1,4 +1,16 @@
-//! The headers of a release's core metadata, as in a wheel's `METADATA`.
+//! A release's core metadata, as in a wheel's `METADATA`: its place in an archive, and its headers.
+
+pub(super) const WHEEL_METADATA: &str = "METADATA";
+pub(super) const SOURCE_METADATA: &str = "PKG-INFO";
+
+pub(super) fn is_wheel_metadata(path: &str) -> bool {
+    path.split_once('/')
+        .is_some_and(|(folder, name)| folder.ends_with(".dist-info") && name == WHEEL_METADATA)
+}
+
+pub(super) fn is_source_metadata(path: &str) -> bool {
+    path.trim_start_matches("./").split_once('/').is_some_and(|(_, name)| name == SOURCE_METADATA)
+}
 
 /// Yields the headers called `name` that are not empty, with their folded lines joined. The description follows an empty line, and has no
 /// headers.

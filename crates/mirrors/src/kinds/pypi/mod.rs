@@ -1,4 +1,5 @@
 //! Python: one page for each project, in HTML or JSON, which lists the files of all its releases.
+mod description;
 mod head;
 mod installer;
 mod installs;

@@ -10,6 +10,7 @@ use super::rules::FileRules;
 use super::select::select;
 use super::table::{page_reader, search_page};
 use crate::client_setup::{ClientSetting, ClientSetup, ClientToken, plain_http_authority};
+use crate::description::DescriptionReader;
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::installs::InstallRules;
@@ -62,6 +63,10 @@ impl PackageKind for PyPi {
 
     fn stored_kind(&self) -> Option<RecordKind> {
         Some(RecordKind::PyPi)
+    }
+
+    fn description_reader(&self, file: &str) -> Option<DescriptionReader> {
+        (is_archive(file) || file.ends_with(METADATA_SUFFIX)).then_some(super::description::read)
     }
 
     fn installs(&self) -> Option<&'static dyn InstallRules> {

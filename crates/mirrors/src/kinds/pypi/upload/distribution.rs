@@ -8,20 +8,9 @@ use crate::preset::uploads::archive::{ExtractedFiles, SeekRead, digests_of};
 use crate::preset::uploads::error::ArchiveFault;
 use crate::record::{ArtifactRecord, RecordKind, RecordedFile};
 
-pub(super) const WHEEL_METADATA: &str = "METADATA";
-pub(super) const SOURCE_METADATA: &str = "PKG-INFO";
 /// Longer file names do not fit the file systems of installers.
 const MAX_FILE_NAME_BYTES: usize = 255;
 const MAX_REQUIRES_PYTHON_BYTES: usize = 1024;
-
-pub(super) fn is_wheel_metadata(path: &str) -> bool {
-    path.split_once('/')
-        .is_some_and(|(folder, name)| folder.ends_with(".dist-info") && name == WHEEL_METADATA)
-}
-
-pub(super) fn is_source_metadata(path: &str) -> bool {
-    path.trim_start_matches("./").split_once('/').is_some_and(|(_, name)| name == SOURCE_METADATA)
-}
 
 /// Describes the archive `input`, whose files called `metadata_name` are `found`.
 pub(super) fn describe(

@@ -4,7 +4,7 @@ mod form;
 
 use http::Method;
 
-use self::distribution::{SOURCE_METADATA, WHEEL_METADATA, is_source_metadata, is_wheel_metadata};
+use super::metadata::{SOURCE_METADATA, WHEEL_METADATA, is_source_metadata, is_wheel_metadata};
 use super::names::{METADATA_SUFFIX, is_archive};
 use super::preset::PyPi;
 use super::record::IMPORT_FOLDER;
