@@ -7,11 +7,14 @@
 //! service  the keys of all caches, by repository --> hub, image, package --> Artifact --> removal
 //! losses   what the keeps name besides, which is lost
 //! ```
-//! All of this code blocks, so it runs on a separate thread.
+//! `reader_view` narrows the keys to what one client may see. All of this code blocks, so it runs on a separate thread.
 mod losses;
+mod reader_view;
 mod removal;
 mod service;
 
+pub use reader_view::PathRights;
+pub(crate) use reader_view::ReaderView;
 pub use removal::{RecordRemoval, RemovalPlan};
 pub(crate) use service::LastPulls;
 pub use service::{FileState, Inventory};

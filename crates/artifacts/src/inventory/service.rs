@@ -13,6 +13,7 @@ use straightway_proxy::probe::{
 use straightway_proxy::route::KeyRouteResolver;
 
 use super::losses;
+use super::reader_view::ReaderView;
 use crate::hub::aliases::{AliasSearch, FoundAliases};
 use crate::package::memory::WithdrawalMemory;
 use crate::package::withdrawals::WithdrawalSearch;
@@ -41,6 +42,8 @@ pub struct Inventory<'a> {
     pub(crate) prefixes: &'a [String],
     /// A filter that returns `true` for the names of the repositories to include.
     pub(crate) is_wanted: &'a dyn Fn(&str) -> bool,
+    /// Limits the artifacts to those that one client may read.
+    view: Option<&'a ReaderView>,
 }
 
 /// The size of the file that a cached URL maps to, and how much of the file is stored.
@@ -59,7 +62,11 @@ impl<'a> Inventory<'a> {
         memory: &'a WithdrawalMemory,
     ) -> Self {
         let withdrawals = WithdrawalSearch::new(caches, holdings, memory);
-        Self { caches, holdings, withdrawals, prefixes: &[], is_wanted: &|_| true }
+        Self { caches, holdings, withdrawals, prefixes: &[], is_wanted: &|_| true, view: None }
+    }
+
+    pub(crate) fn seen_through(self, view: Option<&'a ReaderView>) -> Self {
+        Self { view, ..self }
     }
 
     /// Returns the distinct kinds of the node's mirrors.
@@ -224,6 +231,9 @@ impl<'a> Inventory<'a> {
                 {
                     repository.records = records.for_root(&root).cloned().collect();
                 }
+                if let Some(view) = self.view {
+                    view.narrow(repository);
+                }
             }
             let version_lists = batch.run(
                 self.caches,
@@ -236,6 +246,9 @@ impl<'a> Inventory<'a> {
                     if !artifact.absent_keys.is_empty() || self.holdings.is_reported(artifact) {
                         self.try_as_client(artifact);
                     }
+                }
+                if self.view.is_some() {
+                    ReaderView::finish(repository, &mut versions);
                 }
                 visit(repository, versions);
             }
@@ -329,6 +342,10 @@ impl<'a> Inventory<'a> {
         &self,
         name: &ArtifactName,
     ) -> Result<Vec<(ArtifactName, PullStats)>, InventoryError> {
+        // A count does not say whether its pulls needed a login.
+        if self.view.is_some() {
+            return Ok(Vec::new());
+        }
         let mut by_version = BTreeMap::<_, PullStats>::new();
         for response in self.caches.query_all(&self.keys_query(name, true))? {
             let CacheQueryResponse::Keys { pulls, .. } = response else { continue };

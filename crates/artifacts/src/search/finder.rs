@@ -14,7 +14,7 @@ use super::scanner::{InventoryScanner, MAX_CONCURRENT_SCANS};
 use crate::client::target::WarmTarget;
 use crate::error::KeepError;
 use crate::hub::aliases::AliasSearch;
-use crate::inventory::Inventory;
+use crate::inventory::{Inventory, PathRights, ReaderView};
 use crate::keep::Keeps;
 use crate::ledger::{SiteLedger, time_allowance};
 use crate::package::rows::{FoundRows, SharedIndexes};
@@ -30,13 +30,16 @@ const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..64;
 /// The artifacts that a name selects, and the members that have not answered.
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
-/// Finds stored artifacts for operators. It changes nothing.
-#[derive(Debug)]
+/// Finds stored artifacts for operators, or [for one reader](Self::for_reader). It changes nothing.
+#[derive(Debug, Clone)]
 pub struct Finder {
     ledger: Arc<SiteLedger>,
     proxy: ProxySlot,
     scanner: Arc<InventoryScanner>,
     permits: Arc<Semaphore>,
+    /// Readers have their own, so that a whole team cannot hold up an operator.
+    reader_permits: Arc<Semaphore>,
+    view: Option<Arc<ReaderView>>,
 }
 
 impl Finder {
@@ -46,7 +49,15 @@ impl Finder {
             proxy: keeps.proxy.clone(),
             scanner: scanner.clone(),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+            reader_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+            view: None,
         }
+    }
+
+    /// Returns a finder that knows only the artifacts which a client with these `rights` can read without a login for their service.
+    pub fn for_reader(&self, rights: Arc<dyn PathRights>) -> Arc<Self> {
+        let view = Arc::new(ReaderView::new(rights, self.proxy.get(), self.ledger.clone()));
+        Arc::new(Self { permits: self.reader_permits.clone(), view: Some(view), ..self.clone() })
     }
 
     /// Runs `work` with an [`Inventory`] on a blocking thread. Returns the result, and the members that did not respond.
@@ -63,7 +74,9 @@ impl Finder {
         let timeout_message =
             "reading the stored lists takes too long; give a longer name, or check the disk";
         let limit = OPERATOR_TIMEOUT + time_allowance(&self.ledger.copy);
-        timeout(limit, self.scanner.run(&self.permits, true, work))
+        let view = self.view.clone();
+        let scan = move |inventory: Inventory<'_>| work(inventory.seen_through(view.as_deref()));
+        timeout(limit, self.scanner.run(&self.permits, true, scan))
             .await
             .map_err(|_| InventoryError::Refused(timeout_message.into()))?
     }
