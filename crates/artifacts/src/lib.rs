@@ -8,6 +8,7 @@
 #![recursion_limit = "256"]
 
 pub mod bundle;
+pub mod catalogue;
 mod client;
 pub mod cluster;
 pub mod commands;

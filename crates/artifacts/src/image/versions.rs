@@ -204,6 +204,11 @@ impl ImageKeys<'_> {
                 artifact.is_listed = false;
                 continue;
             };
+            if is_pulled && artifact.describing_blobs.is_empty() {
+                artifact.is_chart = manifest.is_chart();
+                let blobs = manifest.describing_blobs();
+                artifact.describing_blobs.extend(blobs.map(|blob| blob.digest.clone()));
+            }
             // Include a stored configuration even if its platform was not pulled, because containerd also reads the configurations of other
             // platforms.
             let config =

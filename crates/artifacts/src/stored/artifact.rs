@@ -47,6 +47,10 @@ pub struct Artifact {
     pub(crate) locks: BTreeSet<String>,
     /// The platforms that have been pulled, for a multi-platform image.
     pub platforms: Vec<String>,
+    /// Whether the image is a Helm chart.
+    pub is_chart: bool,
+    /// The digests of the blobs that describe the image, or its first pulled platform.
+    pub(crate) describing_blobs: Vec<String>,
     /// The attestations that the index of a multi-platform image lists, whether or not they are stored.
     pub(crate) attestations: Vec<Attestation>,
     /// Whether the version's file list, manifests or index page are stored. If not, `files` contains only the files whose URLs are cached.

@@ -58,6 +58,8 @@ impl StoredRepository {
             tagged_ms: None,
             pointers: Vec::new(),
             platforms: Vec::new(),
+            is_chart: false,
+            describing_blobs: Vec::new(),
             attestations: Vec::new(),
             fallback_for: Vec::new(),
             attachments: Vec::new(),
