@@ -21,12 +21,12 @@ use super::messages::{AdminBody, answer_liveness, full_body, json_response, text
 use super::pulse::with_keepalive;
 use super::rights::{AdminRight, ListenerScope, require_token};
 use super::table::StatsSnapshot;
+use super::viewer::Viewer;
 use super::{
     artifacts, bundles, cache_watch, catalogue, changes, cluster, dashboard, du, events, explain,
     export, keeps, metrics, mirrors, objects, origin, prune, purge, regions, resolve, settings,
     tags, ticker, top, verify, warm,
 };
-use crate::auth::GuardedAction;
 use crate::clock::now_ms;
 use crate::http::authorize::admin_requester;
 use crate::http::date;
@@ -55,7 +55,7 @@ macro_rules! resources {
 static RESOURCES: &[Resource] = resources! {
     call;
     /// the dashboard
-    "/" { Read, Open => dashboard::file(call.request.uri().path()).ok_or_else(unknown_resource); }
+    "/" { Read, Catalogue => dashboard::file(call.request.uri().path(), call.viewer().is_reader()).ok_or_else(unknown_resource); }
     "/api" { Read, Open => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", index_text().into())); }
     /// statistics for Prometheus
     "/metrics" { Read, Monitor => render_metrics(&call.node, call.headers()).await; }
@@ -76,17 +76,22 @@ static RESOURCES: &[Resource] = resources! {
     "/api/objects" { Read, Open => json_response(&objects::list(&call.node, call.query()).await?); }
     /// stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
     "/api/artifacts" {
-        Read, Open => json_response(&call.keep_open(artifacts::list(&call.node, call.query(), call.is_admin())).await?);
+        Read, Catalogue => json_response(&call.keep_open(artifacts::list(&call.viewer(), call.query())).await?);
         Delete, Purge => call.keep_open(artifacts::delete(&call.node, call.query(), &call.requester)).await;
     }
     /// who has kept, imported, moved, removed or purged what: ?name=, ?exact=true, ?limit=
-    "/api/changes" { Read, Open => json_response(&changes::answer(&call.node, call.query(), call.is_admin()).await?); }
+    "/api/changes" { Read, Open => json_response(&changes::answer(&call.node, call.query(), call.viewer().is_admin()).await?); }
     /// what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
     "/api/du" { Read, Open => json_response(&du::answer(&call.node, call.query()).await?); }
-    /// stored names, each with the sums of its versions: ?kind=, ?search=, ?sort=, ?offset=, ?limit=;
-    /// .../version?name= has the holds, the licence and the task of one version
-    "/api/catalogue" { Read, Open => json_response(&catalogue::names::answer(&call.node, call.query()).await?); }
-    "/api/catalogue/version" { Read, Open => json_response(&catalogue::version::answer(&call.node, call.headers(), call.query()).await?); }
+    /// stored names, each with the sums of its versions: ?kind=, ?own=true, ?search=, ?sort=, ?offset=, ?limit=;
+    /// .../versions?name= has its versions, beginning with the one that clients get;
+    /// .../version?name= has the holds, the licence and the task of one version;
+    /// .../description?name= has its README and dependencies; .../setup?host= has the settings of env
+    "/api/catalogue" { Read, Catalogue => json_response(&catalogue::names::answer(&call.viewer(), call.query()).await?); }
+    "/api/catalogue/versions" { Read, Catalogue => json_response(&catalogue::versions::answer(&call.viewer(), call.query()).await?); }
+    "/api/catalogue/version" { Read, Catalogue => json_response(&catalogue::version::answer(&call.viewer(), call.query()).await?); }
+    "/api/catalogue/description" { Read, Catalogue => json_response(&catalogue::description::answer(&call.viewer(), call.query()).await?); }
+    "/api/catalogue/setup" { Read, Catalogue => json_response(&catalogue::setup::answer(&call.viewer(), call.query())?); }
     /// the mirrors, with the setting that a client needs: ?host=
     "/api/mirrors" { Read, Open => json_response(&mirrors::answer(&call.node, call.query())?); }
     /// POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale;
@@ -121,7 +126,7 @@ static RESOURCES: &[Resource] = resources! {
     /// POST protects paths for five minutes while a client fetches them; DELETE with ?lease= ends that
     "/api/leases" { Any, Purge => keeps::answer_leases(&call.node, call.request, &call.requester).await; }
     /// the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
-    "/api/resolve" { Read, Open => json_response(&resolve::answer(&call.node, call.query())?); }
+    "/api/resolve" { Read, Catalogue => json_response(&resolve::answer(&call.viewer(), call.query())?); }
     /// why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
     "/api/explain" { Read, Open => json_response(&explain::answer(&call.node, call.query()).await?); }
     /// the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
@@ -257,7 +262,7 @@ impl Call {
     fn resource(&self) -> Option<&'static Resource> {
         let find = |path: &str| RESOURCES.iter().find(|resource| resource.path == path);
         let path = self.request.uri().path();
-        find(path).or_else(|| dashboard::file(path).and_then(|_| find("/")))
+        find(path).or_else(|| dashboard::file(path, false).and_then(|_| find("/")))
     }
 
     fn endpoint(&self) -> Result<&'static Endpoint, Problem> {
@@ -277,14 +282,13 @@ impl Call {
         self.request.uri().query().unwrap_or_default()
     }
 
-    /// Only admins see the identities of clients, as in the live request feed.
-    fn is_admin(&self) -> bool {
-        self.node.tokens.authorize(self.headers(), GuardedAction::Manage).is_ok()
+    fn viewer(&self) -> Viewer {
+        Viewer::new(&self.node, self.scope, self.headers(), self.requester.client)
     }
 
     fn importer(&self) -> Importer {
         match self.scope {
-            _ if !self.is_admin() => Importer::Writer(self.headers().clone()),
+            _ if !self.viewer().is_admin() => Importer::Writer(self.headers().clone()),
             ListenerScope::AdminTls => Importer::RemoteAdmin,
             ListenerScope::Admin | ListenerScope::Monitor => Importer::Admin,
         }

@@ -14,8 +14,9 @@ use straightway_proxy::usage::{
 };
 
 use super::messages::{AdminBody, json_response};
-use super::query::{bad_request, parameters, parse_number, unknown_parameter};
-use crate::artifacts::lookup::with_inventory;
+use super::query::{parameters, parse_bool, parse_number, unknown_parameter};
+use super::viewer::Viewer;
+use crate::artifacts::lookup::{with_inventory, with_inventory_of};
 use crate::artifacts::row::{ArtifactList, ArtifactRow, PullRow, UnstoredRow};
 use crate::http::problem::Problem;
 use crate::http::purge::preview_document;
@@ -27,11 +28,10 @@ const DEFAULT_LIMIT: usize = 1000;
 /// Maximum number of rows in a response. A row takes about 500 bytes.
 pub(crate) const MAX_LIMIT: usize = 100_000;
 
-pub(super) async fn list(
-    node: &NodeState,
-    query: &str,
-    shows_clients: bool,
-) -> Result<ArtifactList, Problem> {
+pub(super) async fn list(viewer: &Viewer, query: &str) -> Result<ArtifactList, Problem> {
+    let node = viewer.node();
+    let finder = viewer.names();
+    let shows_clients = viewer.is_admin();
     let mut raw_name = String::new();
     let mut search = String::new();
     let mut limit = DEFAULT_LIMIT;
@@ -52,7 +52,7 @@ pub(super) async fn list(
         }
     }
     let name = (includes_files || !raw_name.is_empty())
-        .then(|| node.artifacts.finder.parse_required_name(&raw_name, !includes_files))
+        .then(|| finder.parse_required_name(&raw_name, !includes_files))
         .transpose()?;
     if node.proxy().is_none() {
         return Ok(ArtifactList::default());
@@ -60,12 +60,12 @@ pub(super) async fn list(
     let name = match name {
         // Expand an abbreviated revision, except for model hubs, where the list may show every commit with that prefix.
         Some(name) if name.kind.family() != Family::Hub => {
-            Some(node.artifacts.finder.expand_revision(&name).await?)
+            Some(finder.expand_revision(&name).await?)
         }
         other => other,
     };
     let kept_versions = node.artifacts.keeps.status.versions();
-    let listing = with_inventory(node, move |inventory| {
+    let listing = with_inventory_of(&finder, move |inventory| {
         let mut list = ArtifactList::default();
         let all_names = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
         for name in name.map_or_else(all_names, |name| vec![name]) {
@@ -144,10 +144,6 @@ pub(super) async fn delete(
     let client = requester.client.map(tracing::field::display);
     tracing::info!(%name, is_beginning, soft, token, client, "purge");
     json_response(&node.artifacts.remover.remove(&name, soft, requester).await?)
-}
-
-fn parse_bool(name: &str, value: &str) -> Result<bool, Problem> {
-    value.parse().map_err(|_| bad_request(format!("{name} is true or false")))
 }
 
 /// Computes the `/api/du` report for an artifact name, with one row per repository. A blob that several repositories share is counted only

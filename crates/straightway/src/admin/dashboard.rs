@@ -32,17 +32,23 @@ const FILES: &[(&str, &str, &str)] = files! {
     // The overview.
     SCRIPT: "overview.js" "figures.js" "routes.js" "reasons.js" "hottest.js" "connect.js" "charts.js" "chart.js" "uplot/uPlot.iife.min.js";
     // The catalogue.
-    SCRIPT: "artifacts.js" "catalogue.js" "artifact.js" "activity.js" "kept.js" "names.js" "pull.js" "warm.js";
+    SCRIPT: "artifacts.js" "catalogue.js" "artifact.js" "description.js" "activity.js" "kept.js" "names.js" "pull.js" "setup.js" "warm.js";
     // The other views.
     SCRIPT: "objects.js" "folders.js" "purge.js" "explain.js" "requests.js" "members.js" "internals.js" "events.js";
     TEXT: "uplot/LICENSE";
 };
 
-/// Returns a response with the dashboard file at `path`, or `None` if there is no such file.
-pub(super) fn file(path: &str) -> Option<Response<AdminBody>> {
+/// Returns a response with the dashboard file at `path`, or `None` if there is no such file. A reader gets a page that
+/// shows and asks for nothing but the catalogue.
+pub(super) fn file(path: &str, is_for_reader: bool) -> Option<Response<AdminBody>> {
     let path = if path == "/" { "/index.html" } else { path };
     let &(_, content_type, text) = FILES.iter().find(|(file_path, ..)| *file_path == path)?;
-    let mut response = Response::new(full_body(Bytes::from_static(text.as_bytes())));
+    let body = if is_for_reader && content_type == HTML {
+        Bytes::from(text.replacen("<body>", "<body class=\"reader mirroring\">", 1))
+    } else {
+        Bytes::from_static(text.as_bytes())
+    };
+    let mut response = Response::new(full_body(body));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     // Stop browsers from reusing a cached copy, because an upgrade of the program may change these files.

@@ -10,14 +10,7 @@ use crate::public_address;
 use crate::state::NodeState;
 
 pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
-    let mut host = String::new();
-    for parameter in parameters(query) {
-        match parameter? {
-            ("host", value) => host = value,
-            (name, _) => return Err(unknown_parameter(name, "host")),
-        }
-    }
-    let url = url_for(node, &host)?;
+    let url = url_in_query(node, query)?;
     let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let routes = reachable_routes(routes.iter().map(|route| &route.settings));
     let mirrors = routes
@@ -26,6 +19,18 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     Ok(
         json!({ "url": url.as_ref().map(ToString::to_string), "mirrors": mirrors.collect::<Vec<_>>() }),
     )
+}
+
+/// Returns [the node's URL](url_for) for a query whose only parameter is `host`.
+pub(super) fn url_in_query(node: &NodeState, query: &str) -> Result<Option<PublicUrl>, Problem> {
+    let mut host = String::new();
+    for parameter in parameters(query) {
+        match parameter? {
+            ("host", value) => host = value,
+            (name, _) => return Err(unknown_parameter(name, "host")),
+        }
+    }
+    url_for(node, &host)
 }
 
 /// Returns the node's URL to suggest to a client that connects to `host`. If `host` is empty or has no port, the first data listener

@@ -42,6 +42,7 @@ mod ticker;
 mod top;
 mod upgraded;
 mod verify;
+mod viewer;
 mod warm;
 
 use std::convert::Infallible;

@@ -19,6 +19,10 @@ pub(super) fn parse_number(name: &str, value: &str) -> Result<usize, Problem> {
     value.parse().map_err(|_| bad_request(format!("{name} is not a number")))
 }
 
+pub(super) fn parse_bool(name: &str, value: &str) -> Result<bool, Problem> {
+    value.parse().map_err(|_| bad_request(format!("{name} is true or false")))
+}
+
 /// Builds the error response for the unknown query parameter `name`. `valid_names` lists the accepted ones.
 pub(super) fn unknown_parameter(name: &str, valid_names: &str) -> Problem {
     bad_request(format!("{name:?} is not known here; use {valid_names}"))

@@ -4,12 +4,15 @@ use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
+use super::rights::admin_token_required;
+use super::viewer::Viewer;
 use crate::artifacts::filter::MirrorPrefixes;
 use crate::http::problem::Problem;
-use crate::state::NodeState;
 
-/// Handles `/api/resolve`. Returns a JSON object whose `keys` field lists the matching cache keys or key prefixes.
-pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
+/// Handles `/api/resolve`. Returns a JSON object whose `keys` field lists the matching cache keys or key prefixes. A reader learns only
+/// the paths of its mirrors, by which `ls` tells a name from a key.
+pub(super) fn answer(viewer: &Viewer, query: &str) -> Result<Value, Problem> {
+    let node = viewer.node();
     let value = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         // HTML forms encode a space as a plus sign.
@@ -18,9 +21,22 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     };
     if let Some(kind) = value("kind") {
         let resolved = straightway_mirrors::find_preset(&kind).zip(node.proxy());
-        let locations =
-            resolved.map(|(kind, proxy)| MirrorPrefixes::from_routes(&proxy.routes.load(), kind));
+        let locations = resolved.map(|(kind, proxy)| {
+            let routes = proxy.routes.load();
+            if !viewer.is_reader() {
+                return MirrorPrefixes::from_routes(&routes, kind);
+            }
+            let seen =
+                routes.iter().filter(|it| it.preset() == Some(kind) && viewer.sees_mirror(it));
+            MirrorPrefixes {
+                paths: seen.map(|it| it.settings.path.clone()).collect(),
+                keys: Vec::new(),
+            }
+        });
         return Ok(json!(locations.unwrap_or_default()));
+    }
+    if viewer.is_reader() {
+        return Err(admin_token_required());
     }
     let (input, is_prefix) = match (value("key"), value("prefix")) {
         (Some(key), None) => (key, false),

@@ -29,6 +29,8 @@ pub(super) enum AdminRight {
     Monitor,
     /// No token.
     Open,
+    /// No token. With TLS any token, and the handler must answer only with what its [`Viewer`](super::viewer::Viewer) sees.
+    Catalogue,
     /// A token for all paths, because the answer reveals requested URLs.
     List,
     /// Like [`Self::List`], but a browser may send the token as a subprotocol, and its page must be known to the node.
@@ -54,7 +56,7 @@ impl AdminRight {
     ) -> Result<(), Problem> {
         let may_list = GuardedAction::List("/");
         match self {
-            Self::Monitor | Self::Open => Ok(()),
+            Self::Monitor | Self::Open | Self::Catalogue => Ok(()),
             Self::List => {
                 node.tokens.authorize(headers, may_list).map_err(|_| Problem::unauthorized())
             }
@@ -77,8 +79,8 @@ impl AdminRight {
     }
 }
 
-/// The first check of the TLS listener, where nothing is open. It needs an admin token for all but an import. `right` is `None` if the
-/// request matches no endpoint.
+/// The first check of the TLS listener, where nothing is open. It needs an admin token for all but the catalogue and an import. `right` is
+/// `None` if the request matches no endpoint.
 pub(super) fn require_token(
     node: &NodeState,
     headers: &HeaderMap,
@@ -86,14 +88,11 @@ pub(super) fn require_token(
 ) -> Result<(), Problem> {
     let is_admin = |secret: Vec<u8>| node.tokens.secret_allows(&secret, GuardedAction::Manage);
     match (node.tokens.presented_access(headers), right) {
-        (Some(TokenAccess::Admin), _) | (Some(TokenAccess::Write), Some(AdminRight::Import)) => {
-            Ok(())
-        }
+        (Some(TokenAccess::Admin), _)
+        | (Some(TokenAccess::Write), Some(AdminRight::Import))
+        | (Some(_), Some(AdminRight::Catalogue)) => Ok(()),
         (_, Some(AdminRight::Feed)) if events::offered_tokens(headers).any(is_admin) => Ok(()),
-        (Some(_), _) => Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "this needs an admin token; at this listener, a token that may write can only import the names of own_names",
-        )),
+        (Some(_), _) => Err(admin_token_required()),
         // The challenge `Basic` lets a browser open the dashboard. A stranger must not keep one of the listener's connections.
         (None, _) => {
             let problem =
@@ -105,4 +104,12 @@ pub(super) fn require_token(
             })
         }
     }
+}
+
+/// The refusal of a valid token at the TLS listener.
+pub(super) fn admin_token_required() -> Problem {
+    Problem::new(
+        StatusCode::FORBIDDEN,
+        "this needs an admin token; at this listener, other tokens can only read the catalogue, or import the names of own_names if they may write",
+    )
 }

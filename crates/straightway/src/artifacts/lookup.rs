@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use straightway_artifacts::inventory::Inventory;
-use straightway_artifacts::search::no_match_text;
+use straightway_artifacts::search::{Finder, no_match_text};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::probe::InventoryError;
 
@@ -43,9 +43,13 @@ pub(crate) async fn with_inventory<T: Send + 'static>(
     work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
 ) -> Result<(T, Vec<MissingMember>), Problem> {
     node.proxy().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the node has no mirror"))?;
-    node.artifacts
-        .finder
-        .with_inventory(work)
-        .await
-        .map_err(|error| Problem::busy(error.to_string()))
+    with_inventory_of(&node.artifacts.finder, work).await
+}
+
+/// Like [`with_inventory`], with the artifacts that `finder` knows.
+pub(crate) async fn with_inventory_of<T: Send + 'static>(
+    finder: &Finder,
+    work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
+) -> Result<(T, Vec<MissingMember>), Problem> {
+    finder.with_inventory(work).await.map_err(|error| Problem::busy(error.to_string()))
 }

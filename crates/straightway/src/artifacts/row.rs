@@ -78,6 +78,9 @@ pub(crate) struct ArtifactRow {
     /// When the version was first imported or protected from eviction, in milliseconds since the Unix epoch. Falls back to the time when it
     /// was cached.
     pub(crate) arrived_ms: Option<u64>,
+    /// Whether a team has published the version, so that no service has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) own: bool,
     /// Whether the service has withdrawn a file of the version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) withdrawn: bool,
@@ -226,6 +229,7 @@ impl ArtifactRow {
             state: KeptState::from_artifact(&artifact),
             files: include_files.then(|| artifact.files.iter().map(file).collect()),
             arrived_ms: kept_versions.arrived_ms(&artifact),
+            own: artifact.is_own(),
             withdrawn: artifact.is_withdrawn(),
             denied: artifact.denial(),
             revision: artifact.revision,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ use super::names::{self, ObjectRemover, fetch_json};
 use super::output::{TransferBar, escape_controls, print_json, print_line, print_table};
 use super::question;
 use super::typed_path::path_parser;
-use crate::client::{Client, download_to_file, download_to_writer};
+use crate::client::{Client, ClientError, download_to_file, download_to_writer};
 use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
 use crate::http::command::COMMAND_NAME;
@@ -102,11 +102,22 @@ impl LsArgs {
         if let Some(filter) = parse_name_unless_key(&client, &self.prefix, true).await? {
             return artifacts::list(global, &client, &filter.name).await;
         }
-        let mut objects = Vec::new();
         let mut missing_members = MissingMembers::default();
-        for prefix in names::resolve_prefixes(global, &client, &self.prefix).await? {
-            objects.extend(list_tracking_missing(&client, &prefix, &mut missing_members).await?);
-        }
+        let listing = async {
+            let mut objects = Vec::new();
+            for prefix in names::resolve_prefixes(global, &client, &self.prefix).await? {
+                objects
+                    .extend(list_tracking_missing(&client, &prefix, &mut missing_members).await?);
+            }
+            Ok(objects)
+        };
+        let objects = match listing.await {
+            // The listener with TLS shows a team's token the catalogue, but no keys.
+            Err(failure) if self.prefix.is_empty() && is_forbidden(&failure) => {
+                return artifacts::print_list(global, artifacts::fetch_all(&client).await?);
+            }
+            objects => objects?,
+        };
         if self.prefix.is_empty()
             && !global.json
             && std::io::stdout().is_terminal()
@@ -134,6 +145,11 @@ impl LsArgs {
         }
         Ok(())
     }
+}
+
+fn is_forbidden(failure: &CommandFailure) -> bool {
+    let CommandFailure::Error(error) = failure else { return false };
+    matches!(error.downcast_ref(), Some(ClientError::Refused { status: StatusCode::FORBIDDEN, .. }))
 }
 
 fn is_response(object: &Value) -> bool {

@@ -1,10 +1,10 @@
 //! Builds the rows of the artifact catalogue, one per artifact name. Large listings are cached across requests.
-use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
+use straightway_artifacts::catalogue::{label_of, rank_versions};
 use straightway_artifacts::inventory::Inventory;
 use straightway_artifacts::keep::KeptVersions;
 use straightway_artifacts::stored::Artifact;
@@ -14,7 +14,6 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// Maximum number of version labels shown in a catalogue row.
 const MAX_LABELS: usize = 3;
-const COMMIT_DIGITS: usize = 40;
 /// The catalogue rows of an artifact type are cached only if it has at least this many versions. Smaller listings are rebuilt for each
 /// request.
 const MIN_VERSIONS_TO_CACHE: usize = 2000;
@@ -37,8 +36,10 @@ pub(crate) struct ListingGuard(OwnedMutexGuard<RowsByKind>);
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct CatalogueRow {
     name: String,
-    /// The tags or revisions of up to [`MAX_LABELS`] versions, for display. The default tag comes first.
+    /// The tags or revisions of up to [`MAX_LABELS`] versions, for display. The one that clients get comes first.
     labels: Vec<String>,
+    /// Whether a team has published a version.
+    pub(crate) own: bool,
     pub(crate) versions: usize,
     kept: usize,
     pub(crate) incomplete: usize,
@@ -73,7 +74,7 @@ impl ListingGuard {
         if let Some(rows) = self.cached_rows(kind.about().name, change_counter) {
             return Ok(rows);
         }
-        let rows: Arc<[CatalogueRow]> = rows_of(inventory, kind, kept_versions)?.into();
+        let rows = rows_of(inventory, kind, kept_versions)?;
         if !inventory.lacks_member() {
             self.cache_rows(kind.about().name, change_counter, &rows);
         }
@@ -98,35 +99,44 @@ impl ListingGuard {
     }
 }
 
-fn rows_of(
+/// Builds the catalogue rows for the artifact type `kind`, sorted by name.
+pub(crate) fn rows_of(
     inventory: Inventory<'_>,
     kind: &'static dyn Preset,
     kept_versions: &KeptVersions,
-) -> Result<Vec<CatalogueRow>, InventoryError> {
-    let mut rows: Vec<CatalogueRow> = Vec::new();
-    let mut current_name: Option<ArtifactName> = None;
-    let mut counted_keys = HashSet::new();
+) -> Result<Arc<[CatalogueRow]>, InventoryError> {
+    let mut rows = Vec::new();
+    let mut versions: Vec<Artifact> = Vec::new();
     inventory.for_each_artifact(&ArtifactName::all(kind), |mut artifact| {
         inventory.find_withdrawals(&mut artifact);
         let repository = &artifact.name.repository;
         // Compare the lengths too, because `selects` alone would treat `alpine` and `library/alpine` as the same repository.
-        let is_same_repository = current_name.as_ref().is_some_and(|name| {
+        let is_same_repository = versions.first().is_some_and(|Artifact { name, .. }| {
             name.repository.len() == repository.len() && name.selects(repository)
         });
         if !is_same_repository {
-            let name = ArtifactName { version: None, ..artifact.name.clone() };
-            rows.push(CatalogueRow { name: name.to_string(), ..CatalogueRow::default() });
-            current_name = Some(name);
-            counted_keys.clear();
+            rows.extend(CatalogueRow::new(std::mem::take(&mut versions), kept_versions));
         }
-        if let Some(row) = rows.last_mut() {
-            row.add(&artifact, kept_versions, &mut counted_keys);
-        }
+        versions.push(artifact);
     })?;
-    Ok(rows)
+    rows.extend(CatalogueRow::new(versions, kept_versions));
+    Ok(rows.into())
 }
 
 impl CatalogueRow {
+    /// Sums up the `versions` of one name, if there are any.
+    fn new(versions: Vec<Artifact>, kept_versions: &KeptVersions) -> Option<Self> {
+        let name = ArtifactName { version: None, ..versions.first()?.name.clone() };
+        let versions = rank_versions(versions);
+        let labels = versions.iter().filter_map(label_of).take(MAX_LABELS).cloned().collect();
+        let mut row = Self { name: name.to_string(), labels, ..Self::default() };
+        let mut counted_keys = HashSet::new();
+        for version in &versions {
+            row.add(version, kept_versions, &mut counted_keys);
+        }
+        Some(row)
+    }
+
     /// Whether any version in this row matches the lower-case `search`. It must be a substring of the artifact's name, or exactly the name
     /// with its version.
     pub(crate) fn matches_search(&self, search: &str) -> bool {
@@ -145,6 +155,7 @@ impl CatalogueRow {
         let versioned_name = artifact.versioned_name().to_string().to_lowercase();
         self.spellings.push((artifact.name.to_string().to_lowercase(), versioned_name));
         self.versions += 1;
+        self.own |= artifact.is_own();
         self.kept += usize::from(kept_versions.until_ms(artifact).is_some());
         self.incomplete += usize::from(!artifact.is_complete());
         self.lost += usize::from(artifact.has_lost_lists || artifact.lost_file_count() > 0);
@@ -157,20 +168,7 @@ impl CatalogueRow {
                 self.stored_bytes = self.stored_bytes.saturating_add(bytes);
             }
         }
-        let default_tag = artifact.name.kind.default_version();
-        let names = artifact.pointers.iter().chain(&artifact.revision);
-        self.labels.extend(names.max_by_key(|label| label_sort_key(label, default_tag)).cloned());
-        self.labels.sort_by_key(|label| Reverse(label_sort_key(label, default_tag)));
-        self.labels.truncate(MAX_LABELS);
     }
-}
-
-/// Returns the sort key for a version label. The default tag ranks highest, and commit hashes and digests lowest. Other labels compare by
-/// the numbers in them, so `v1.10` ranks above `v1.9`.
-fn label_sort_key(label: &str, default_tag: Option<&str>) -> (bool, bool, Vec<u64>) {
-    let digits = label.split(|char: char| !char.is_ascii_digit());
-    let numbers = digits.filter_map(|digits| digits.parse().ok()).collect();
-    (Some(label) == default_tag, label.len() < COMMIT_DIGITS, numbers)
 }
 
 #[cfg(test)]

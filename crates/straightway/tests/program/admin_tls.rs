@@ -138,11 +138,12 @@ fn listener(node: &Node, kind: &str) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn each_endpoint_needs_an_admin_token_but_the_import() {
+async fn each_endpoint_needs_an_admin_token_but_the_catalogue_and_the_import() {
     let site = Site::start("");
     let index = Client::connect(site.node.admin).unwrap().get("/api").unwrap();
     let listed = index.text().lines().filter(|line| line.starts_with('/'));
-    let unlisted = "/api /api/catalogue/version /api/cluster/ticket /api/cluster/add /api/cluster/remove \
+    let unlisted = "/api /api/catalogue/version /api/catalogue/versions /api/catalogue/description \
+                    /api/catalogue/setup /api/cluster/ticket /api/cluster/add /api/cluster/remove \
                     /api/cluster/transfer /dashboard.js /nothing";
     let paths: Vec<_> =
         listed.filter_map(|line| line.split(' ').next()).chain(unlisted.split(' ')).collect();
@@ -150,11 +151,16 @@ async fn each_endpoint_needs_an_admin_token_but_the_import() {
     for path in paths {
         for method in [Method::GET, Method::HEAD, Method::POST, Method::PATCH, Method::DELETE] {
             let is_import = path == "/api/import" && method == Method::POST;
+            let is_catalogue = method.is_safe()
+                && (["/", "/dashboard.js", "/api/artifacts"].contains(&path)
+                    || path.starts_with("/api/catalogue"));
+            let admin_status = site.ask(Some("admin"), &method, path).await.status.as_u16();
+            let reader_status = if is_catalogue { admin_status } else { 403 };
             for (token, status) in [
                 (None, 401),
                 (Some("wrong"), 401),
-                (Some("reader"), 403),
-                (Some("writer"), if is_import { 400 } else { 403 }),
+                (Some("reader"), reader_status),
+                (Some("writer"), if is_import { 400 } else { reader_status }),
             ] {
                 let reply = site.ask(token, &method, path).await;
                 assert_eq!(reply.status, status, "{token:?} {method} {path}");
@@ -186,7 +192,7 @@ fn a_token_that_may_write_imports_only_reserved_names_below_its_paths() {
     assert!(site.serves("acme/m") && site.hub.lines().is_empty());
     let history = site.run("admin", "history --json");
     assert!(history.contains("\"ci\""), "{history}");
-    for line in ["ls", "rm huggingface:acme/m", "export huggingface:acme/m -o m.tar"] {
+    for line in ["ls /files/", "rm huggingface:acme/m", "export huggingface:acme/m -o m.tar"] {
         site.forbids("writer", line);
     }
     site.forbids("ci", "import m --as huggingface:acme/m --repair");

@@ -12,6 +12,7 @@ mod buckets;
 mod bundles;
 mod cache_file;
 mod cache_size;
+mod catalogue;
 mod command_line;
 mod configuration;
 mod connections;

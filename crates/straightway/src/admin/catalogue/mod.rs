@@ -1,3 +1,8 @@
-//! `/api/catalogue`: per-name summaries and version details, which the dashboard's catalogue view needs in addition to `/api/artifacts`.
+//! `/api/catalogue`: what the dashboard's catalogue needs in addition to `/api/artifacts`.
+pub(super) mod description;
+mod markdown;
 pub(super) mod names;
+mod selection;
+pub(super) mod setup;
 pub(super) mod version;
+pub(super) mod versions;

@@ -1,4 +1,4 @@
-//! `/api/catalogue?kind=&search=&sort=&offset=&limit=`: the stored artifacts, with one row for all versions of a name.
+//! `/api/catalogue?kind=&own=&search=&sort=&offset=&limit=`: the stored artifacts, with one row for all versions of a name.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use serde::Serialize;
 use straightway_mirrors::Family;
 use tokio::time::timeout;
 
-use crate::admin::query::{bad_request, parameters, parse_number, unknown_parameter};
-use crate::artifacts::lookup::with_inventory;
+use crate::admin::query::{bad_request, parameters, parse_bool, parse_number, unknown_parameter};
+use crate::admin::viewer::Viewer;
+use crate::artifacts::lookup::with_inventory_of;
 use crate::http::problem::Problem;
 use crate::objects::MissingMember;
-use crate::state::NodeState;
-use crate::state::catalogue::CatalogueRow;
+use crate::state::catalogue::{CatalogueRow, rows_of};
 
 /// Number of rows in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
@@ -30,6 +30,8 @@ pub(in crate::admin) struct CataloguePage {
     versions: usize,
     /// The number of search matches per mirror kind, ignoring the request's filter by kind.
     kinds: BTreeMap<&'static str, usize>,
+    /// The number of own names that match the search and the kind.
+    own: usize,
     missing_members: Vec<MissingMember>,
 }
 
@@ -43,9 +45,11 @@ enum SortOrder {
 }
 
 pub(in crate::admin) async fn answer(
-    node: &NodeState,
+    viewer: &Viewer,
     query: &str,
 ) -> Result<CataloguePage, Problem> {
+    let node = viewer.node();
+    let mut wants_only_own = false;
     let mut kind_filter = String::new();
     let mut search = String::new();
     let mut order = SortOrder::Name;
@@ -54,23 +58,29 @@ pub(in crate::admin) async fn answer(
     for parameter in parameters(query) {
         match parameter? {
             ("kind", value) => kind_filter = value,
+            (name @ "own", value) => wants_only_own = parse_bool(name, &value)?,
             ("search", value) => search = value.trim().to_lowercase(),
             ("sort", value) => order = SortOrder::parse(&value)?,
             (name @ "offset", value) => offset = parse_number(name, &value)?,
             (name @ "limit", value) => limit = parse_number(name, &value)?.min(MAX_LIMIT),
             (name, _) => {
-                return Err(unknown_parameter(name, "kind, search, sort, offset and limit"));
+                return Err(unknown_parameter(name, "kind, own, search, sort, offset and limit"));
             }
         }
     }
     if node.proxy().is_none() {
         return Ok(CataloguePage::default());
     }
-    let mut row_cache = timeout(QUEUE_TIMEOUT, node.catalogue_rows.lock())
-        .await
-        .map_err(|_| Problem::busy("too many requests wait for the catalogue; try again"))?;
+    // The cached rows sum up all versions, so they are not for readers.
+    let mut row_cache = None;
+    if !viewer.is_reader() {
+        let turn = timeout(QUEUE_TIMEOUT, node.catalogue_rows.lock()).await;
+        let busy = |_| Problem::busy("too many requests wait for the catalogue; try again");
+        row_cache = Some(turn.map_err(busy)?);
+    }
+    let finder = viewer.names();
     let kept_versions = node.artifacts.keeps.status.versions();
-    let listing = with_inventory(node, move |inventory| {
+    let listing = with_inventory_of(&finder, move |inventory| {
         let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();
         // List models first, so that thousands of packages do not bury them.
@@ -79,19 +89,23 @@ pub(in crate::admin) async fn answer(
             Family::Image => (1, ""),
             Family::Package(kind) => (2, kind.about().name),
         });
-        let rows_by_kind =
-            kinds.iter().map(|kind| row_cache.rows(inventory, *kind, &kept_versions));
+        let rows_by_kind = kinds.iter().map(|kind| match &mut row_cache {
+            Some(row_cache) => row_cache.rows(inventory, *kind, &kept_versions),
+            None => rows_of(inventory, *kind, &kept_versions),
+        });
         let rows_by_kind = rows_by_kind.collect::<Result<Vec<_>, _>>()?;
         let mut rows: Vec<&CatalogueRow> = Vec::new();
         for (kind, kind_rows) in kinds.iter().zip(&rows_by_kind) {
+            let wanted_rows = kind_rows.iter().filter(|row| row.own || !wants_only_own);
             let matching_rows: Vec<_> =
-                kind_rows.iter().filter(|row| row.matches_search(&search)).collect();
+                wanted_rows.filter(|row| row.matches_search(&search)).collect();
             catalogue.kinds.insert(kind.about().name, matching_rows.len());
             if kind_filter.is_empty() || kind_filter == kind.about().name {
                 rows.extend(matching_rows);
             }
         }
         order.sort(&mut rows);
+        catalogue.own = rows.iter().filter(|row| row.own).count();
         catalogue.total = rows.len();
         catalogue.versions = rows.iter().map(|row| row.versions).sum();
         catalogue.names = rows.into_iter().skip(offset).take(limit).cloned().collect();

@@ -1,24 +1,19 @@
 //! `/api/catalogue/version?name=&route=&host=`: an artifact version's holds (what protects it from eviction), mirror and model card.
 use std::time::Duration;
 
-use http::{HeaderMap, Uri};
 use serde::Serialize;
 use straightway_artifacts::hub::ModelCard;
 use straightway_artifacts::keep::messages::HoldSummary;
 use straightway_artifacts::stored::Artifact;
 use straightway_mirrors::Family;
-use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::admin::keeps::member_token;
-use crate::admin::mirrors::url_for;
-use crate::admin::query::{parameters, unknown_parameter};
+use super::selection::VersionSelection;
+use crate::admin::viewer::Viewer;
 use crate::artifacts::lookup::no_match_error;
-use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::mirror_list::ListedMirror;
-use crate::state::NodeState;
 
 /// Limits how many model cards are read concurrently.
 static CARD_PERMITS: Semaphore = Semaphore::const_new(2);
@@ -30,53 +25,42 @@ const CARD_TIMEOUT: Duration = Duration::from_secs(10);
 pub(in crate::admin) struct VersionDetails {
     holds: Vec<HoldSummary>,
     mirror: Option<ListedMirror>,
+    /// Whether the version is a Helm chart.
+    chart: bool,
     card: Option<ModelCard>,
     /// Whether the model card is omitted because the request is not authorized to read it.
     card_needs_token: bool,
 }
 
 pub(in crate::admin) async fn answer(
-    node: &NodeState,
-    headers: &HeaderMap,
+    viewer: &Viewer,
     query: &str,
 ) -> Result<VersionDetails, Problem> {
-    let mut raw_name = String::new();
-    let mut route = String::new();
-    let mut host = String::new();
-    for parameter in parameters(query) {
-        match parameter? {
-            ("name", value) => raw_name = value,
-            ("route", value) => route = value,
-            ("host", value) => host = value,
-            (name, _) => return Err(unknown_parameter(name, "name, route and host")),
-        }
-    }
-    let url = url_for(node, &host)?;
-    let name = node.artifacts.finder.parse_required_name(&raw_name, false)?;
-    let (mut artifacts, _) = node.artifacts.finder.find(&name).await?;
-    artifacts.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
-    let artifact = artifacts.pop().ok_or_else(|| no_match_error(&name))?;
+    let node = viewer.node();
+    let selection = VersionSelection::parse(viewer, query)?;
+    let artifact = selection.find(&viewer.names()).await?;
+    let artifact = artifact.ok_or_else(|| no_match_error(&selection.name))?;
     let mut details = VersionDetails {
-        holds: node.artifacts.keeps.status.versions().hold_summaries(&artifact),
-        mirror: url
-            .and_then(|url| ListedMirror::from_route(&artifact.route.settings, &node.tokens, &url)),
+        holds: Vec::new(),
+        mirror: selection.mirror_of(viewer, &artifact),
+        chart: artifact.is_chart,
         card: None,
         card_needs_token: false,
     };
-    let Some(proxy) = node.proxy().filter(|_| name.kind.family() == Family::Hub) else {
+    if !viewer.is_reader() {
+        details.holds = node.artifacts.keeps.status.versions().hold_summaries(&artifact);
+    } else if let Some(mirror) = &mut details.mirror {
+        mirror.origin.clear();
+    }
+    let Some(proxy) = node.proxy().filter(|_| selection.name.kind.family() == Family::Hub) else {
         return Ok(details);
     };
     // Admins may read any model card, because they could export the whole model anyway.
-    let is_admin = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
-    if !is_admin && !may_read(node, headers, &artifact) {
+    let is_admin = viewer.is_admin();
+    if !is_admin && !may_read_card(viewer, &artifact) {
         return Ok(VersionDetails { card_needs_token: true, ..details });
     }
-    let authority = details.mirror.as_ref().and_then(|mirror| mirror.url.split('/').nth(2));
-    let operator = BundleOperator {
-        host: authority.unwrap_or_default().to_owned(),
-        token: member_token(node, headers),
-        ..BundleOperator::default()
-    };
+    let operator = selection.operator(viewer, &artifact);
     let read_card = Box::pin(async {
         let _permit = CARD_PERMITS.acquire().await;
         ModelCard::read(proxy, &operator, &artifact, is_admin).await
@@ -88,29 +72,12 @@ pub(in crate::admin) async fn answer(
     Ok(details)
 }
 
-/// Whether a request with these `headers` may read the model's card and description. If any of their paths is private, the request needs a
-/// token. Otherwise, reading is allowed unless the route sets `allow_clients`. That list restricts client addresses, which this function
-/// cannot check.
-fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
-    let settings = &model.route.settings;
+/// Whether the client may read the paths of the model's card and description.
+fn may_read_card(viewer: &Viewer, model: &Artifact) -> bool {
     let repository = &model.name.repository;
     let revisions = model.revision.iter().chain(&model.pointers);
-    let card_paths = revisions.map(|revision| format!("{repository}/resolve/{revision}/README.md"));
-    let mut paths = Vec::new();
-    for relative_path in
-        card_paths.chain(model.documents.iter().map(|document| document.path.clone()))
-    {
-        let Ok(uri) = format!("{}{relative_path}", settings.path).parse::<Uri>() else { continue };
-        paths.push(uri.path().to_owned());
-        paths.extend(model.route.aliases(&uri));
-    }
-    let case_variants = node.tokens.private_case_variants(&paths);
-    paths.extend(case_variants);
-    if paths.iter().any(|path| node.tokens.is_private(path)) {
-        return node
-            .tokens
-            .authorize_any(headers, paths.iter().map(|path| GuardedAction::Read(path)))
-            .is_ok();
-    }
-    !paths.is_empty() && settings.allow_clients.is_none()
+    let card_paths: Vec<_> =
+        revisions.map(|revision| format!("{repository}/resolve/{revision}/README.md")).collect();
+    let paths = card_paths.iter().chain(model.documents.iter().map(|document| &document.path));
+    viewer.may_read_any(&model.route, paths.map(String::as_str))
 }

@@ -5,6 +5,9 @@ const WHERE = "Paste the content of a token file. It is kept until this tab is c
 
 export const token = () => sessionStorage.getItem("token") ?? "";
 
+// The node marks the page of a token that may only read the catalogue.
+export const isReader = document.body.classList.contains("reader");
+
 // A path with a query. Empty values are left out, and a list repeats its name.
 export function withQuery(path, params) {
   const pairs = Object.entries(params).flatMap(([name, values]) => [values].flat().map((value) => [name, value]));
@@ -54,10 +57,12 @@ export function dataUrl({ info }) {
   return url;
 }
 
+// The host by which clients reach the node. A reader gets no statistics, so the node adds the port.
+export const dataHost = async () => (isReader ? location.hostname : dataUrl(await ask("/api/stats")).host);
+
 // The keys, or their beginnings, that a typed path or URL stands for behind routes. `scope` is "key" or "prefix".
 export async function resolve(scope, typed) {
-  const { host } = dataUrl(await ask("/api/stats"));
-  return (await ask(withQuery("/api/resolve", { host, [scope]: typed }))).keys;
+  return (await ask(withQuery("/api/resolve", { host: await dataHost(), [scope]: typed }))).keys;
 }
 
 // The catalogue can be read without a token, so it shows the field only once that is wanted.

@@ -1,24 +1,23 @@
 // The page of one name: its versions, and for one of them the command to pull it, its facts and its files.
 import { showHistory, showHistoryError, showHolds, showPulls } from "./activity.js";
 import { link } from "./address.js";
-import { ask, dataUrl, missingFrom, tokenHint, withQuery } from "./api.js";
+import { ask, dataHost, isReader, missingFrom, tokenHint, withQuery } from "./api.js";
 import { copy, copyable } from "./connect.js";
+import { forgetDescription, loadDescription } from "./description.js";
 import { $, badge, breakable, button, element, meter, row, say, toned, update } from "./dom.js";
 import { ago, bytes, count, date, duration, number, percent, sentence, shortened } from "./format.js";
 import { nameOf, partsOf, title, withoutVersion } from "./names.js";
-import { pullCommand } from "./pull.js";
+import { loginCommand, pullCommand } from "./pull.js";
 import { share } from "./results.js";
 import { actions } from "./warm.js";
 
 const FIRST_VERSIONS = 8;
-const MOST_VERSIONS = 5000;
 // One version may be at several mirrors, and have several tags.
 const MOST_ALIKE = 20;
 const FIRST_FILES = 40;
 const MOST_CHANGES = 10;
 const MISSING = { never_fetched: ["never fetched"], evicted: ["evicted", "degraded"], lost: ["lost", "failing"], too_large: ["too large for the cache", "failing"] };
 
-let repository = null; // as the node spells it
 let shownVersions = FIRST_VERSIONS;
 let shownFiles = FIRST_FILES;
 
@@ -26,52 +25,49 @@ let shownFiles = FIRST_FILES;
 async function load({ name, route }, signal) {
   const get = (path, params) => ask(withQuery(path, params), { signal });
   const withFiles = async (wanted, limit) => (await get("/api/artifacts", { name: wanted, files: true, limit })).artifacts;
-  repository ??= withoutVersion((await withFiles(name, 1))[0]?.name ?? name);
-  const list = await get("/api/artifacts", { name: repository, limit: MOST_VERSIONS });
-  const versions = list.artifacts.filter((artifact) => isSameName(withoutVersion(artifact.name), repository)).sort(byRank);
-  const isGeneral = isSameName(name, repository);
+  // The node puts the version first that a client gets.
+  const list = await get("/api/catalogue/versions", { name });
+  const versions = list.artifacts;
+  const repository = withoutVersion(versions[0]?.name ?? name);
+  const isGeneral = !partsOf(name).version && !name.includes("==");
   const wanted = isGeneral && versions.length ? { name: nameOf(versions[0]), route: versions[0].route } : { name, route };
   const alike = (await withFiles(wanted.name, MOST_ALIKE)).filter((artifact) => !wanted.route || artifact.route === wanted.route);
   const artifact = alike.find((other) => nameOf(other) === wanted.name) ?? alike[0];
-  const history = await get("/api/changes", { name: repository, exact: true, limit: MOST_CHANGES }).catch((error) => ({ error }));
+  const history = isReader ? null : await get("/api/changes", { name: repository, exact: true, limit: MOST_CHANGES }).catch((error) => ({ error }));
   signal.throwIfAborted();
 
   const missing = missingFrom(list);
   const absence = versions.length ? "This version is not stored." : "Nothing of this is stored.";
   say($("artifact-said"), missing || (artifact ? "" : absence), missing ? "degraded" : undefined);
   $("artifact").dataset.shows = artifact ? "version" : "name";
-  showVersions(versions, artifact);
-  if (history.error) showHistoryError(sentence(history.error.message));
-  else showHistory(history);
+  showVersions(list, artifact);
+  if (history?.error) showHistoryError(sentence(history.error.message));
+  else if (history) showHistory(history);
   if (!artifact) return;
-  update($("artifact-h"), [title(artifact.name), versionOf(artifact)]);
-  update($("artifact-actions"), [actions(artifact)]);
+  // Only the list of versions has the tags of a package.
+  update($("artifact-h"), [title(artifact.name), versionOf(versions.find((other) => isSame(other, artifact)) ?? artifact)]);
   update($("artifact-facts"), terms(facts(artifact)));
   showFiles(artifact);
-  showPulls(artifact, history.shows_clients !== false);
-  const { host } = dataUrl(await get("/api/stats", {}));
-  showDetails(artifact, await get("/api/catalogue/version", { name: nameOf(artifact), route: artifact.route, host }));
+  if (!isReader) {
+    update($("artifact-actions"), [actions(artifact)]);
+    showPulls(artifact, history.shows_clients !== false);
+  }
+  showDetails(artifact, await get("/api/catalogue/version", { name: nameOf(artifact), route: artifact.route, host: await dataHost() }));
+  await loadDescription(artifact, signal);
 }
 
-// Only hubs ignore case.
-const isSameName = (name, other) => name === other || (/^(huggingface|github):/.test(name) && name.toLowerCase() === other.toLowerCase());
-
-// The default version, the other tags, and then the rest. Commits and digests go by their arrival, all others by their numbers.
-function byRank(artifact, other) {
-  const rank = ({ pointers, revision }) => (pointers.includes("main") || pointers.includes("latest") ? 3 : pointers.length ? 2 : Number(Boolean(revision)));
-  const label = ({ pointers, revision }) => pointers[0] ?? (revision ?? "").replace(/^(\w+:)?[0-9a-f]{40,}$/, "");
-  return rank(other) - rank(artifact) || label(other).localeCompare(label(artifact), "en", { numeric: true }) || (other.arrived_ms ?? 0) - (artifact.arrived_ms ?? 0);
-}
+const isSame = (artifact, other) => nameOf(artifact) === nameOf(other) && artifact.route === other.route;
 
 function versionOf({ revision, pointers }) {
   const tags = pointers.filter((pointer) => pointer !== revision).map((pointer) => element("code", "tag", pointer));
   return element("span", "tags", ...tags, element("code", "", shortened(revision ?? "layers only", "")));
 }
 
-function showVersions(versions, chosen) {
+function showVersions(list, chosen) {
+  const { artifacts: versions, total } = list;
   const table = $("artifact-versions");
   const hasRoutes = versions.some(({ route }) => route !== versions[0].route);
-  const isChosen = (artifact) => Boolean(chosen) && nameOf(artifact) === nameOf(chosen) && artifact.route === chosen.route;
+  const isChosen = (artifact) => Boolean(chosen) && isSame(artifact, chosen);
   update(table.tBodies[0], versions.filter((artifact, at) => at < shownVersions || isChosen(artifact)).map((artifact) => {
     const name = artifact.revision ? link(versionOf(artifact), "artifacts", { name: nameOf(artifact), route: hasRoutes && artifact.route }) : versionOf(artifact);
     name.ariaCurrent = isChosen(artifact) ? "true" : null;
@@ -84,23 +80,23 @@ function showVersions(versions, chosen) {
     ]);
   }));
   $("artifact-versions-card").hidden = !versions.length;
-  say($("artifact-versions-sum"), `${number(versions.length)}${versions.length === MOST_VERSIONS ? " or more" : ""}`);
+  say($("artifact-versions-sum"), number(total));
   $("artifact-versions-more").hidden = versions.length <= shownVersions;
   $("artifact-versions-more").onclick = () => {
     shownVersions *= 5;
-    showVersions(versions, chosen);
+    showVersions(list, chosen);
   };
 }
 
-function showDetails(artifact, { holds, mirror, card, card_needs_token: needsToken }) {
-  showHolds(holds);
-  const command = mirror && pullCommand(artifact, mirror);
+function showDetails(artifact, { holds, mirror, chart, card, card_needs_token: needsToken }) {
+  showHolds(holds, artifact);
+  const command = mirror && pullCommand({ ...artifact, chart }, mirror);
   const hint = (text) => element("p", "note", `This mirror needs a token${text}`);
-  const login = !mirror?.login ? [] : command?.startsWith(mirror.login) ? [hint(" in TOKEN.")] : [hint(":"), ...copyable(mirror.login, "login")];
+  const login = !mirror?.login ? [] : command?.startsWith(mirror.login) ? [hint(" in TOKEN.")] : [hint(":"), ...copyable(loginCommand(chart, mirror), "login")];
   const line = command && element("code", "command", ...breakable(command));
   update($("artifact-pull"), command ? [element("div", "copyable", line, button("Copy", "", () => copy(line, command)), ...login)] : []);
   const stated = (value) => value ?? element("span", "note", "not in the stored files");
-  const hidden = needsToken && tokenHint("a token", "that may read this model");
+  const hidden = needsToken && !isReader && tokenHint("a token", "that may read this model");
   update($("artifact-card"), terms(card ? [["Licence", stated(card.license)], ["Task", stated(card.task)], ["Library", card.library]] : [["Licence and task", hidden]]));
 }
 
@@ -108,8 +104,12 @@ function showFiles(artifact) {
   // Missing files come first, because a data set may have thousands of others. Files that were left out on purpose come last.
   const files = artifact.files.toSorted((file, other) => urgency(other) - urgency(file));
   const table = $("artifact-files");
+  const nameFor = ({ name, path }) => {
+    const text = element("span", "", ...breakable(shortened(name)));
+    return isReader ? text : link(text, "explain", { url: path });
+  };
   update(table.tBodies[0], files.slice(0, shownFiles).map((file) => row(table, [
-    [link(element("span", "", ...breakable(shortened(file.name))), "explain", { url: file.path }), element("code", "digest", file.digest ?? "")],
+    [nameFor(file), element("code", "digest", file.digest ?? "")],
     stateOf(file),
     file.bytes === null ? "–" : bytes(file.bytes),
     file.missing ? "" : file.checked_ms ? ago(file.checked_ms) : element("span", "note", "not yet"),
@@ -174,13 +174,13 @@ function stateOf({ missing, bytes: whole, stored_bytes: stored }) {
 
 export const artifact = {
   enter({ name }) {
-    repository = null;
     shownVersions = FIRST_VERSIONS;
     shownFiles = FIRST_FILES;
     document.title = `${partsOf(name).repository} · Straightway`;
     $("artifact").dataset.shows = "nothing";
     update($("artifact-h"), [title(name)]);
     for (const part of ["pull", "card", "holds"]) update($(`artifact-${part}`), []);
+    forgetDescription();
     say($("artifact-said"), "Looking for its files…");
   },
   load,

@@ -1,5 +1,6 @@
 // The view of models, images and packages: the catalogue of their names, or the page of one name.
 import { here } from "./address.js";
+import { isReader } from "./api.js";
 import { artifact } from "./artifact.js";
 import { catalogue } from "./catalogue.js";
 import { showMirrors } from "./connect.js";
@@ -7,8 +8,8 @@ import { $, say } from "./dom.js";
 import { sentence } from "./format.js";
 import { onChange, watchJobs } from "./warm.js";
 
-// The node reads all names for a list. The pause after it grows with the time that it took.
-const LEAST_PAUSE_MS = 3000;
+// The node reads all names for a list. The pause after it grows with the time that it took. A whole team may have the page open.
+const LEAST_PAUSE_MS = isReader ? 30_000 : 3000;
 const PAUSE_PER_MS = 20;
 
 let loading = null;
@@ -46,7 +47,7 @@ export const artifacts = {
     $("artifact").hidden = !params.name;
     pageFor(params).enter(params);
     load();
-    watchJobs.start();
+    if (!isReader) watchJobs.start();
   },
   leave() {
     catalogue.leave();

@@ -26,13 +26,19 @@ function showKinds(kinds, chosen) {
   group.hidden = totals.size === 1;
 }
 
+function showOwnFilter(total, isChosen) {
+  $("artifacts-own").checked = isChosen;
+  say($("artifacts-own-sum"), `(${number(total)})`);
+  $("artifacts-own").parentElement.hidden = !total && !isChosen;
+}
+
 function cells(summary) {
   const more = summary.labels.length ? summary.versions - summary.labels.length : 0;
   const labels = summary.labels.map((label) => element("code", "tag", shortened(label, "")));
   const states = [[summary.denied, "denied", "failing"], [summary.withdrawn, "withdrawn", "degraded"], [summary.lost, "lost", "failing"], [summary.incomplete - summary.lost, "incomplete", "degraded"], [summary.short_of_replicas, "short of replicas", "degraded"], [summary.kept, "kept", "ok"]];
   const badges = states.filter(([many]) => many > 0).map(([many, text, state]) => badge(summary.versions > 1 ? `${number(many)} ${text}` : text, state));
   return [
-    link(title(summary.name), "artifacts", { name: summary.name }),
+    [link(title(summary.name), "artifacts", { name: summary.name }), ...(summary.own ? [" ", badge("own")] : [])],
     element("span", "tags", ...labels, ...(more ? [element("span", "note", `and ${number(more)} more`)] : [])),
     element("span", "tags", ...(badges.length ? badges : [badge("cached")])),
     bytes(summary.stored_bytes),
@@ -48,16 +54,17 @@ function showPages(total, params) {
 }
 
 function show(list, params) {
-  const { kind = "", search } = params;
+  const { kind = "", own, search } = params;
   const missing = missingFrom(list);
-  const isEmpty = !list.total && !kind && !search && !missing;
+  const isEmpty = !list.total && !kind && !own && !search && !missing;
   $("begin").hidden = !isEmpty;
   $("artifacts-card").hidden = isEmpty;
   showKinds(list.kinds, kind);
+  showOwnFilter(list.own, Boolean(own));
   update($("artifacts").tBodies[0], list.names.map((summary) => row($("artifacts"), cells(summary))));
   showPages(list.total, params);
   say($("artifacts-sum"), list.total ? `${count(list.total, "name")}, ${count(list.versions, "version")}` : "");
-  const ofKind = kind && " of this kind";
+  const ofKind = `${own ? " of your own" : ""}${kind && " of this kind"}`;
   const empty = search ? `No stored name${ofKind} contains this.` : `Nothing${ofKind} is stored yet.`;
   say($("artifacts-said"), missing || (list.total ? "" : empty), missing ? "degraded" : undefined);
 }
@@ -69,6 +76,7 @@ function refine(changes, options) {
 
 const search = () => refine({}, { replaces: true });
 
+$("artifacts-own").onchange = () => refine({ own: $("artifacts-own").checked ? "true" : "" });
 $("artifacts-sort").onchange = () => refine({ sort: $("artifacts-sort").value });
 $("artifacts-text").oninput = () => {
   clearTimeout(typing);
@@ -89,7 +97,7 @@ export const catalogue = {
   },
   async load(params, signal) {
     const offset = (pageIn(params) - 1) * PAGE;
-    const list = await ask(withQuery("/api/catalogue", { kind: params.kind, search: params.search, sort: orderIn(params), offset, limit: PAGE }), { signal });
+    const list = await ask(withQuery("/api/catalogue", { kind: params.kind, own: Boolean(params.own), search: params.search, sort: orderIn(params), offset, limit: PAGE }), { signal });
     // The names of this page have been removed.
     if (offset && !list.names.length) refine({ page: Math.ceil(list.total / PAGE) }, { replaces: true });
     else show(list, params);

@@ -3,7 +3,7 @@
 // A view has `enter(place)`, which is also called when only its parameters change, and `leave()`. With `onStats(stats)` it gets the
 // node's statistics while it is shown.
 import { aim, follow, here } from "./address.js";
-import { ask, isOffline, onToken, refusal, token } from "./api.js";
+import { ask, isOffline, isReader, onToken, refusal, token } from "./api.js";
 import { artifacts } from "./artifacts.js";
 import { $, say } from "./dom.js";
 import { logEvent } from "./events.js";
@@ -18,12 +18,13 @@ import { Poll } from "./poll.js";
 import { onPurged } from "./purge.js";
 import { requests } from "./requests.js";
 import { forgetSpace } from "./routes.js";
+import { setup } from "./setup.js";
 import { showDoubt, showLoss, showVerdict } from "./verdict.js";
 
-const VIEWS = { overview, artifacts, objects, explain, requests, cluster, internals };
+const VIEWS = isReader ? { artifacts, setup } : { overview, artifacts, setup, objects, explain, requests, cluster, internals };
 const PAUSE_MS = 2000;
 
-let home = null; // the view of a URL that names none, once the node has said whether it has mirrors
+let home = isReader ? "artifacts" : null; // the view of a URL that names none, once the node has said whether it has mirrors
 let shown = null;
 let stats = null;
 let feed = null;
@@ -74,6 +75,7 @@ function onFeedState(state) {
 }
 
 function listen() {
+  if (isReader) return;
   feed?.close();
   const onEvent = (event) => (event.kind === "stats" ? say($("node"), event.node) : logEvent(event));
   feed = new Feed("./events", { token: token(), onEvent, onState: onFeedState });
@@ -93,5 +95,5 @@ onPurged(() => {
   show(here());
 });
 follow(show);
-watch.start();
+if (!isReader) watch.start();
 listen();

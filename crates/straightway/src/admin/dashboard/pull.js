@@ -22,6 +22,12 @@ function model({ artifact, repository, url }) {
   return shell`HF_ENDPOINT=${url} hf download ${name} ${files} ${type ? ["--repo-type", type] : []} --revision ${artifact.revision}`;
 }
 
+// A tag has `_` in place of the `+` of a chart's version.
+function chart({ artifact, repository, version, host, isPlain }) {
+  const reference = isTagged(artifact) ? [`oci://${host}/${repository}`, "--version", version.replace("_", "+")] : [`oci://${host}/${repository}@${version}`];
+  return shell`helm install ${repository.split("/").pop()} ${reference} ${isPlain ? ["--plain-http"] : []}`;
+}
+
 function image({ artifact, repository, version, host, isPlain }) {
   const [, owner, name] = repository.match(/^[^/]+\.ollama\.[^/]+\/([^/]+)\/([^/]+)$/) ?? [];
   if (!name || !isTagged(artifact)) return shell`docker pull ${`${host}/${repository}${isTagged(artifact) ? ":" : "@"}${version}`}`;
@@ -62,10 +68,16 @@ const COMMANDS = {
 // In fish, a backslash escapes a quote even between quotes.
 const isAmbiguous = (command) => /[\n\\]/.test(command.replaceAll("'\\''", ""));
 
-// `artifact` has its files. Null: it has no version, or a name that a program or a terminal would misread.
+// Helm has a login of its own.
+export function loginCommand(isChart, { url, login }) {
+  const [scheme, , host] = url.split("/");
+  return isChart ? shell`echo "$TOKEN" | helm registry login ${host} -u team --password-stdin ${scheme === "http:" ? ["--plain-http"] : []}` : login;
+}
+
+// `artifact` has its files, and says whether it is a `chart`. Null: it has no version, or a name that a program or a terminal would misread.
 export function pullCommand(artifact, { url, path, login }) {
   const { kind, repository, version } = partsOf(nameOf(artifact));
   if (!version || /(^|\/)-/.test(repository)) return null;
-  const command = (COMMANDS[kind] ?? download)({ artifact, repository, version, url, path, login, host: url.split("/")[2], isPlain: url.startsWith("http:") });
+  const command = (artifact.chart ? chart : COMMANDS[kind] ?? download)({ artifact, repository, version, url, path, login, host: url.split("/")[2], isPlain: url.startsWith("http:") });
   return command && command === harmless(command) && !isAmbiguous(command) ? command : null;
 }

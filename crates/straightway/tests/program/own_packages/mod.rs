@@ -6,7 +6,7 @@ mod labels;
 mod logins;
 mod neighbours;
 #[path = "../../../../mirrors/tests/mirrors/packing.rs"]
-mod packing;
+pub(crate) mod packing;
 mod room;
 mod search;
 mod site;
