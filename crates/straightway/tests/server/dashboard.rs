@@ -5,6 +5,7 @@ mod browser;
 mod cluster;
 mod feed;
 mod routes;
+mod team;
 
 use bytes::Bytes;
 use straightway::config::settings::Secret;

@@ -6,16 +6,23 @@ import { partsOf } from "./names.js";
 
 const MOST_NAMED = 3;
 const MOST_CLIENTS = 10;
-const OWNERS = { exact: "For this exact version", name: "For", lock: "For the lock file", bundle: "For the import", unknown: "Set by an earlier release" };
+const OWNERS = { exact: "For this exact version", name: "For", lock: "For a lock file", bundle: "For an import", unknown: "Set by an earlier release" };
 
 const code = (text) => element("code", "", shortened(text, ""));
 const item = (content, note) => element("li", "", element("p", "", ...content), element("p", "note", note));
 const plain = (...content) => element("li", "note", ...content);
 const who = (token, address) => (token && address ? `${token} at ${address}` : token ?? address);
 
-export function showHolds(holds) {
-  const items = holds.map(({ kind, owner, versions, until_ms: until }) =>
-    item([OWNERS[kind] ?? kind, ...(owner ? [" ", code(owner)] : []), versions ? `, which keeps ${count(versions, "version")}` : ""], until === null ? "forever" : `until ${date(until)}`));
+// The ledger knows a lock file or a bundle only by its digest, which the tooltip has.
+function hold({ kind, owner, versions, until_ms: until }, isOwn) {
+  const name = kind === "name" ? [" ", code(owner)] : [];
+  const reason = isOwn && kind === "bundle" ? "For its publisher" : OWNERS[kind] ?? kind;
+  const made = item([reason, ...name, versions > 1 ? `, with ${count(versions - 1, "other version")}` : ""], until === null ? "forever" : `until ${date(until)}`);
+  return Object.assign(made, { title: owner ?? "" });
+}
+
+export function showHolds(holds, { own }) {
+  const items = holds.map((summary) => hold(summary, own));
   update($("artifact-holds"), items.length ? items : [plain("None. It may be evicted when the cache needs room.")]);
 }
 

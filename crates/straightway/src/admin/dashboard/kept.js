@@ -13,7 +13,7 @@ export function tagSentences({ tag_changes: changes = [] }) {
 }
 
 // The content of the warning. `previews` are requests with `dry_run`.
-export async function keptWarning(previews) {
+export async function keptWarning(previews, isOwn = false) {
   const warning = (text) => toned("failing", element("p", "", text));
   try {
     const answers = await Promise.all(previews);
@@ -23,7 +23,7 @@ export async function keptWarning(previews) {
     if (!names.length) return tags.length ? [element("ul", "", ...tags)] : [];
     const items = names.map((name) => element("li", "", element("code", "", shortened(name))));
     if (more) items.push(element("li", "", `and ${number(more)} more`));
-    return [warning(`This takes ${count(names.length + more, "kept artifact")}, which the service may no longer have:`), element("ul", "", ...items, ...tags)];
+    return [warning(`This takes ${count(names.length + more, "kept artifact")}, which ${isOwn ? "no service has" : "the service may no longer have"}:`), element("ul", "", ...items, ...tags)];
   } catch (error) {
     const isRefused = [401, 403].includes(error.status);
     return [warning(sentence(isRefused ? error.message : `this may take kept artifacts, but the node cannot name them: ${error.message}`))];

@@ -68,8 +68,10 @@ export function actions(artifact) {
   const removal = action("Remove…", "risky", confirmRemoval);
   // Only layers of the image are stored, and they name no version.
   if (!artifact.revision) return element("span", "actions", removal);
+  // No service has an own version, and its publisher's hold cannot be released.
+  if (artifact.own && (artifact.kept || !artifact.complete)) return element("span", "actions", removal);
   const warming = artifact.complete || artifact.offline ? [] : [action("Warm", "", () => warm([artifact.versioned_name]))];
-  const keeping = artifact.kept ? [action("Release…", "", confirmRelease)] : canKeep(artifact) ? [action("Keep…", "", confirmKeep)] : [];
+  const keeping = artifact.kept ? [action("Stop keeping…", "", confirmRelease)] : canKeep(artifact) ? [action("Keep…", "", confirmKeep)] : [];
   return element("span", "actions", ...warming, ...keeping, removal);
 }
 
@@ -90,15 +92,17 @@ function confirmKeep(artifact) {
 
 function confirmRelease(artifact) {
   const risk = artifact.offline ? " Only an import brings it back then." : "";
-  confirm("Release", artifact, `It stays in the cache, and may be evicted like everything else.${risk}`, async () => {
+  confirm("Stop keeping", artifact, `It stays in the cache, and may be evicted like everything else.${risk}`, async () => {
     const answer = await ask(withQuery("/api/keeps", { name: artifact.versioned_name }), { method: "DELETE" });
-    tell(answer.keeps.length ? ["Released.", ...tagSentences(answer)].join(" ") : "It has no keep of its own. Its files are kept under another name.");
+    tell(answer.keeps.length ? ["It is no longer kept.", ...tagSentences(answer)].join(" ") : "It has no keep of its own. Its files are kept under another name.");
   });
 }
 
 async function confirmRemoval(artifact) {
-  const warning = await keptWarning([ask(withQuery("/api/artifacts", { name: nameOf(artifact), dry_run: true }), { method: "DELETE" })]);
-  confirm("Remove", artifact, `Files that other versions share stay. ${artifact.offline ? "Only an import brings the rest back." : "The next pull fetches the rest again."}`, async () => {
+  const warning = await keptWarning([ask(withQuery("/api/artifacts", { name: nameOf(artifact), dry_run: true }), { method: "DELETE" })], artifact.own);
+  const rest = artifact.offline ? "Only an import brings the rest back." : "The next pull fetches the rest again.";
+  const text = artifact.own ? "Your team has published it, so this may be the only copy. Clients no longer get it, unless it is published again or restored from a backup." : `Files that other versions share stay. ${rest}`;
+  confirm("Remove", artifact, text, async () => {
     const answer = await ask(withQuery("/api/artifacts", { name: nameOf(artifact) }), { method: "DELETE" });
     tell(missingFrom(answer) || `${count(answer.removed.length, "version")} removed.`);
     if (here().params.name) go("artifacts", { name: withoutVersion(artifact.name) }, {}, { replaces: true });

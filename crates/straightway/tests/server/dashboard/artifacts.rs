@@ -81,8 +81,8 @@ async fn an_operator_warms_finds_keeps_and_removes_an_image() {
     browser.click("#confirm button", "Cancel").await;
 
     browser.open(&format!("http://{}/#/artifacts?name=docker:team/app:3", node.admin())).await;
-    browser.click("#artifact-actions button", "Release").await;
-    browser.click("#act button", "Release").await;
+    browser.click("#artifact-actions button", "Stop keeping").await;
+    browser.click("#act button", "Stop keeping").await;
     browser.wait("!document.getElementById('act').open").await;
     browser.see("#artifact-facts dd", "not kept").await;
     browser.click("#artifact-actions button", "Remove").await;

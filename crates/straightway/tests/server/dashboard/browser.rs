@@ -61,7 +61,7 @@ impl Browser {
         ];
         let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
         arguments.push(format!("--user-data-dir={}", browser.profile.path().display()));
-        let wanted = json!({ "capabilities": { "alwaysMatch": { "goog:chromeOptions": { "args": arguments } } } });
+        let wanted = json!({ "capabilities": { "alwaysMatch": { "acceptInsecureCerts": true, "goog:chromeOptions": { "args": arguments } } } });
         let session = browser.send("POST", "/session", &wanted).await;
         session["sessionId"].as_str().expect("a session").clone_into(&mut browser.session);
         Some(browser)
@@ -201,7 +201,7 @@ impl Browser {
                 .push(self.run("return getComputedStyle(document.body).backgroundColor").await);
         }
         assert_ne!(backgrounds[0], backgrounds[1]);
-        for width in [360, 1280] {
+        for width in [360, 390, 1280] {
             self.resize(width).await;
             // Nothing scrolls sideways or sticks out, once the charts have followed the new width.
             let fits = format!(
