@@ -2,11 +2,12 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use http::{Extensions, HeaderMap, Method};
 use straightway_mirrors::{
     Description, DescriptionReader, Family, read_card_description, read_image_description,
 };
-use straightway_proxy::Proxy;
 use straightway_proxy::transfer::BundleOperator;
+use straightway_proxy::{ClientInfo, Proxy, ProxyBody, ProxyRequest};
 
 use crate::stored::reader::StoredReader;
 use crate::stored::{Artifact, ArtifactFile};
@@ -35,6 +36,9 @@ impl DescribingFiles {
                     Err(error) => tracing::debug!(%error, "a description cannot be read"),
                 }
             }
+            if files.is_empty() {
+                files.extend(read_own_metadata(proxy, operator, artifact).await);
+            }
             Self(files)
         })
     }
@@ -43,6 +47,38 @@ impl DescribingFiles {
     pub fn into_description(self) -> Description {
         let parts = self.0.into_iter().filter_map(|(name, bytes, read)| read(&name, &bytes));
         parts.fold(Description::default(), Description::or)
+    }
+}
+
+/// Has the mirror take the metadata out of an own wheel that is too long to be read whole.
+async fn read_own_metadata(
+    proxy: &Proxy,
+    operator: &BundleOperator,
+    artifact: &Artifact,
+) -> Option<(String, Vec<u8>, DescriptionReader)> {
+    if !artifact.is_own() {
+        return None;
+    }
+    let kind = artifact.name.kind.family().package()?;
+    let uploads = kind.uploads()?;
+    let path = artifact.files.iter().find_map(|file| uploads.metadata_of_archive(&file.path))?;
+    let uri = format!("{}{path}", artifact.route.settings.path).parse().ok()?;
+    let route = artifact.route.clone();
+    let request = ProxyRequest::new(
+        route,
+        &operator.host,
+        Method::GET,
+        uri,
+        HeaderMap::new(),
+        ClientInfo::default(),
+    );
+    let response = proxy.get(&Arc::new(request), Extensions::new).await.ok()?;
+    match response.body {
+        ProxyBody::Bytes(metadata) if response.head.status().is_success() => {
+            let reader = kind.description_reader(&path)?;
+            Some((path, metadata.into(), reader))
+        }
+        _ => None,
     }
 }
 

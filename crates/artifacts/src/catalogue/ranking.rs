@@ -1,6 +1,5 @@
 //! Orders the versions of one name, beginning with the one that a client gets if it names none.
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use semver::Version;
 use straightway_mirrors::PackageKind;
@@ -54,28 +53,11 @@ fn default_position(kind: &dyn PackageKind, ranked: &[Artifact]) -> Option<usize
     tagged.or_else(|| ranked.iter().position(is_offered))
 }
 
-/// Gives each tag of the own records to the highest version that has had it, as the package's page does. The tags of other records may
-/// have moved at their service.
+/// The tags of other records than those with labels may have moved at their service.
 fn add_own_tags(versions: &mut [Artifact]) {
-    if versions.iter().any(|version| !version.pointers.is_empty()) {
-        return;
-    }
-    let mut targets = BTreeMap::new();
-    for (position, version) in versions.iter().enumerate() {
-        for record in version.records.iter().filter(|record| record.is_own) {
-            for tag in &record.tags {
-                let candidate = Some((Version::parse(&record.version).ok(), position));
-                let target = targets.entry(tag.clone()).or_default();
-                if candidate > *target {
-                    *target = candidate;
-                }
-            }
-        }
-    }
-    for (tag, target) in targets {
-        if let Some((_, position)) = target {
-            versions[position].pointers.push(tag);
-        }
+    for version in versions {
+        let labelled = version.records.iter().filter(|record| record.has_labels());
+        version.pointers.extend(labelled.flat_map(|record| record.tags.clone()));
     }
 }
 

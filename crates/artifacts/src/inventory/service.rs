@@ -132,6 +132,8 @@ impl<'a> Inventory<'a> {
             Some(fault) if fault.may_be_loss() && !absent_keys.is_empty() && !is_recorded_model => {
                 artifact.has_lost_lists = true;
             }
+            // It may quote the rules or the paths of a mirror that the reader may not use.
+            Some(_) if self.view.is_some() => {}
             fault => artifact.fault = fault,
         }
     }
@@ -219,6 +221,12 @@ impl<'a> Inventory<'a> {
             let mut chunk: Vec<_> = repositories.by_ref().take(REPOSITORIES_PER_BATCH).collect();
             if chunk.is_empty() {
                 return Ok(());
+            }
+            if self.view.is_some() {
+                batch.run(
+                    self.caches,
+                    chunk.iter_mut().map(|it| ReaderView::drop_refusals(it, &batch)),
+                )?;
             }
             for repository in &mut chunk {
                 let exact_name = ArtifactName {

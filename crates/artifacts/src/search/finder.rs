@@ -76,9 +76,16 @@ impl Finder {
         let limit = OPERATOR_TIMEOUT + time_allowance(&self.ledger.copy);
         let view = self.view.clone();
         let scan = move |inventory: Inventory<'_>| work(inventory.seen_through(view.as_deref()));
-        timeout(limit, self.scanner.run(&self.permits, true, scan))
-            .await
-            .map_err(|_| InventoryError::Refused(timeout_message.into()))?
+        let (result, mut missing_members) =
+            timeout(limit, self.scanner.run(&self.permits, true, scan))
+                .await
+                .map_err(|_| InventoryError::Refused(timeout_message.into()))??;
+        if self.view.is_some() {
+            for member in &mut missing_members {
+                "ask an admin".clone_into(&mut member.reason);
+            }
+        }
+        Ok((result, missing_members))
     }
 
     /// Parses the user's `input` as an artifact name, or as a name prefix if `is_prefix` is set. An artifact name starts with the kind of a

@@ -61,7 +61,7 @@ impl RouteSettings {
 impl Route {
     /// Returns an error message if the `allow` or `deny` rules refuse `target`. A mirror's path can normally name another upstream host.
     /// Set `is_forwarded` if the path goes to the origin unchanged, so that no host is parsed from it.
-    pub fn refusal(&self, target: &PathAndQuery, is_forwarded: bool) -> Option<String> {
+    pub(crate) fn refusal(&self, target: &PathAndQuery, is_forwarded: bool) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
         let places = self.possible_places(target, is_forwarded);

@@ -97,7 +97,9 @@ impl Viewer {
             paths.push(uri.path().to_owned());
             paths.extend(route.aliases(&uri));
         }
-        paths.extend(tokens.private_case_variants(&paths));
+        if route.ignores_case() {
+            paths.extend(tokens.private_case_variants(&paths));
+        }
         let actions = paths.iter().map(|path| GuardedAction::Read(path));
         let is_covered = !paths.is_empty() && tokens.authorize_any(&self.headers, actions).is_ok();
         if paths.iter().any(|path| tokens.is_private(path)) {

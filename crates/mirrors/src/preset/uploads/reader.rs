@@ -45,6 +45,11 @@ pub trait UploadReader: Sync {
         None
     }
 
+    /// The reverse of [`Self::archive_of_metadata`].
+    fn metadata_of_archive(&self, _path: &str) -> Option<String> {
+        None
+    }
+
     /// Makes a page offer the metadata of the files of an own `version`.
     fn offer_metadata(&self, _version: &mut ArtifactRecord) {}
 

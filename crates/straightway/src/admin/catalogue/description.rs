@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 use straightway_artifacts::catalogue::DescribingFiles;
-use straightway_artifacts::stored::{Artifact, ArtifactFile};
 use straightway_mirrors::{Description, Readme};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -47,10 +46,7 @@ pub(in crate::admin) async fn answer(
         }
         return Ok(ShownDescription { needs_token: true, ..ShownDescription::default() });
     };
-    let may_read = viewer.is_admin() || !is_refused(&artifact);
-    let (Some(proxy), true) = (viewer.node().proxy(), may_read) else {
-        return Ok(ShownDescription::default());
-    };
+    let Some(proxy) = viewer.node().proxy() else { return Ok(ShownDescription::default()) };
     let operator = selection.operator(viewer, &artifact);
     let describe = Box::pin(async {
         let permit = PERMITS.acquire().await;
@@ -64,14 +60,6 @@ pub(in crate::admin) async fn answer(
     });
     let description = timeout(TIMEOUT, describe).await.ok().flatten();
     description.ok_or_else(|| Problem::busy("the description cannot be read now; try again"))
-}
-
-/// Whether the mirror's `allow` or `deny` refuses the files of `artifact`, whatever the token.
-fn is_refused(artifact: &Artifact) -> bool {
-    let route = &artifact.route;
-    let target_of = |file: &ArtifactFile| format!("{}{}", route.settings.path, file.path).parse();
-    let target = artifact.files.first().and_then(|file| target_of(file).ok());
-    artifact.denial().is_some() || target.is_none_or(|it| route.refusal(&it, false).is_some())
 }
 
 impl From<Description> for ShownDescription {

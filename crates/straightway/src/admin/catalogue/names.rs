@@ -68,9 +68,10 @@ pub(in crate::admin) async fn answer(
             }
         }
     }
-    if node.proxy().is_none() {
-        return Ok(CataloguePage::default());
-    }
+    let Some(proxy) = node.proxy() else { return Ok(CataloguePage::default()) };
+    let routes = proxy.routes.load_full();
+    let seen_routes = routes.iter().filter(|route| viewer.sees_mirror(route));
+    let seen_kinds: Vec<_> = seen_routes.filter_map(|route| route.preset()).collect();
     // The cached rows sum up all versions, so they are not for readers.
     let mut row_cache = None;
     if !viewer.is_reader() {
@@ -83,6 +84,7 @@ pub(in crate::admin) async fn answer(
     let listing = with_inventory_of(&finder, move |inventory| {
         let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();
+        kinds.retain(|kind| seen_kinds.contains(kind));
         // List models first, so that thousands of packages do not bury them.
         kinds.sort_by_key(|kind| match kind.family() {
             Family::Hub => (0, ""),

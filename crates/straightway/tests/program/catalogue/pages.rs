@@ -102,8 +102,19 @@ async fn each_kind_is_described_from_its_stored_files() {
     assert_eq!(service.lines(), [""; 0]);
     for rule in ["deny = ['acme@1']", "allow = ['other']"] {
         site.reload(&private_mirrors(&service, rule));
-        assert_eq!(description(&site, "pypi:acme@1").await, json!({}), "{rule}");
+        let (status, _) = site.ask("team", "/api/catalogue/description?name=pypi:acme@1").await;
+        assert_eq!(status, 404, "{rule}");
     }
+}
+
+#[tokio::test]
+async fn an_own_wheel_is_described_whatever_its_size() {
+    let site = TeamSite::start(&private_mirrors(&service(), ""));
+    let metadata = b"Name: acme\nVersion: 1\nSummary: Kernels\n";
+    let kernels = straightway_testing::random_bytes(1, 33 << 20);
+    let archive = zip_of(&[("kernels", &kernels), ("acme-1.dist-info/METADATA", metadata)]);
+    site.import(("acme-1-py3-none-any.whl".into(), archive), "");
+    assert_eq!(description(&site, "pypi:acme").await, json!({ "summary": "Kernels" }));
 }
 
 #[tokio::test]
@@ -119,7 +130,7 @@ async fn the_version_that_a_client_gets_comes_first() {
     }
     let manifest = br#"{"name":"acme","version":"2.0.0","publishConfig":{"tag":"next"}}"#;
     site.import(("next.tgz".into(), tar_gz_of(&[("package/package.json", manifest)])), "");
-    let list = site.json("team", "/api/catalogue").await;
+    let list = site.json("admin", "/api/catalogue").await;
     let labels: Vec<_> =
         list["names"].as_array().unwrap().iter().map(|row| &row["labels"]).collect();
     let expected = json!([

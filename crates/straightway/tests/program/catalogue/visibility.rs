@@ -1,12 +1,14 @@
 //! A token learns nothing about the versions that it may not read.
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use straightway_testing::origin::{Origin, Reply};
 
 use super::site::TeamSite;
 use crate::origins::pushes::Pipeline;
 use crate::origins::releases::{Services, Source};
 use crate::origins::service::ANN;
-use crate::own_packages::archives::tarball;
+use crate::own_packages::archives::{tarball, wheel};
 
 const ENDPOINTS: [&str; 5] = [
     "/api/artifacts?name=",
@@ -168,4 +170,81 @@ async fn a_route_to_the_same_origin_shows_nothing_of_a_private_one() {
     assert_eq!(site.names("team", "").await, "npm:@secret/ui npm:open npm:secret npm:secret-ui");
     assert_eq!(site.names("team", "own=true").await, "npm:@secret/ui npm:secret-ui");
     assert_eq!(site.names("guest", "").await, "npm:open");
+}
+
+/// A service that sends `files` only to a request with a login or `?token=`, unless they are below `open_paths`.
+fn with_login(files: Vec<(String, Vec<u8>)>, open_paths: &'static [&str]) -> Origin {
+    Origin::answering(move |asked| {
+        let (path, query) = asked.target.split_once('?').unwrap_or((&asked.target, ""));
+        let may_read = query.contains("token=")
+            || asked.field("authorization").is_some()
+            || open_paths.iter().any(|it| path.starts_with(it));
+        match files.iter().find(|(other, _)| other == path) {
+            Some((_, body)) if may_read => Reply::ok(body.clone()),
+            Some(_) if path.starts_with("/v2/") => {
+                Reply::status(401).with("www-authenticate: Basic realm=\"r\"")
+            }
+            _ => Reply::status(404),
+        }
+    })
+}
+
+#[tokio::test]
+async fn no_query_refusal_or_open_host_opens_what_a_login_has_fetched() {
+    let blob = b"layer".to_vec();
+    let digest = format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(&blob)));
+    let (name, archive) = wheel("secret", "1.0", "py3-none-any", b"");
+    let files_host = with_login(vec![(format!("/3f9a/{name}"), archive)], &["/"]);
+    let page = format!("<a href='{}/3f9a/{name}'>{name}</a>", files_host.url());
+    let files = vec![
+        ("/npm/secret/-/secret-1.0.0.tgz".to_owned(), tarball("secret", "1.0.0", b"").1),
+        (format!("/v2/org/secret/blobs/{digest}"), blob),
+        ("/simple/secret/".to_owned(), page.into_bytes()),
+    ];
+    let service = with_login(files, &[]);
+    let url = service.url();
+    let site = TeamSite::start(&format!(
+        "[[route]]\nmirror = 'npm'\norigin = '{url}/npm/'\n[[route]]\nmirror = 'docker'\norigin = '{url}'\n\
+         [[route]]\nmirror = 'pypi'\norigin = '{url}/simple/'\nallow_hosts = ['{}']\n",
+        files_host.url()
+    ));
+    let ann = site.client(Some(ANN));
+    site.client(None).found("/npm/secret/-/secret-1.0.0.tgz?token=ann").unwrap();
+    ann.found(&format!("/v2/org/secret/blobs/{digest}")).unwrap();
+    assert!(site.client(None).found(&format!("/v2/any/name/blobs/{digest}")).is_err());
+    ann.found("/pypi/simple/secret/").unwrap();
+    assert!(site.client(None).found("/pypi/simple/secret/").is_err());
+    ann.found(&format!("/pypi/-/{}/3f9a/{name}", files_host.address)).unwrap();
+    site.settle();
+    let all_names = site.names("admin", "").await;
+    assert!(all_names.contains("npm:secret") && all_names.contains("pypi:secret"), "{all_names}");
+    assert_eq!(site.names("team", "").await, "");
+}
+
+#[tokio::test]
+async fn a_name_shows_only_if_its_page_would_reach_the_client() {
+    let services = Services::start();
+    let routes = services.package_routes();
+    let (npm, _) = routes.split_at(routes.rfind("[[route]]").unwrap());
+    let python = &routes[npm.len()..];
+    let site = TeamSite::start(&format!(
+        "private = ['/inner/', '/pypi/']\n{}{npm}deny = ['secret*']\n{npm}path = '/inner/'\n{python}own_names = ['acme-*']\n",
+        guest("['/npm/', '/pypi/simple/acme-open', '/pypi/packages/']")
+    ));
+    for name in ["open", "secret"] {
+        let path = services.publish(Source::Npm, name).path.replace("/npm/", "/inner/");
+        site.client(Some("Bearer team")).found(&path).unwrap();
+        site.import(wheel(&format!("acme-{name}"), "1.0", "py3-none-any", b""), "");
+    }
+    site.settle();
+    assert_eq!(site.names("guest", "").await, "npm:open pypi:acme-open");
+    for name in ["npm:secret", "pypi:acme-secret"] {
+        assert_unknown(&site, "guest", name).await;
+    }
+    let row = site.json("guest", "/api/artifacts?name=npm:open").await;
+    assert_eq!(
+        row["artifacts"][0]["last_pulled_ms"],
+        Value::Null,
+        "it was pulled at another route"
+    );
 }

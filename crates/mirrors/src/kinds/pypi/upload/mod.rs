@@ -38,6 +38,10 @@ impl UploadReader for PyPi {
         path.strip_suffix(METADATA_SUFFIX).filter(|archive| is_wheel(archive))
     }
 
+    fn metadata_of_archive(&self, path: &str) -> Option<String> {
+        is_wheel(path).then(|| format!("{path}{METADATA_SUFFIX}"))
+    }
+
     fn offer_metadata(&self, release: &mut ArtifactRecord) {
         for wheel in release.files.iter_mut().filter(|file| is_wheel(&file.name)) {
             let mut fields = fields_of(wheel.entry.as_ref());

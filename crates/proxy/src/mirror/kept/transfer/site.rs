@@ -110,6 +110,16 @@ impl TransferMirror {
         self.template_request.client_url().0
     }
 
+    /// Whether a client's request for `path` below the mirror reaches it, and passes its rules.
+    pub fn serves(&self, path: &str) -> bool {
+        let route = self.route();
+        let target = format!("{}{path}", route.settings.path).parse::<PathAndQuery>();
+        target.is_ok_and(|target| {
+            is_chosen_route(&self.routes, route, self.host(), target.path())
+                && route.refusal(&target, false).is_none()
+        })
+    }
+
     /// Returns the digest in the path of `request`, if the path is digest-addressed. `request` must come from [`Self::request`].
     pub fn digest_in(request: &ProxyRequest) -> Option<Digest> {
         request.mirror_request.as_ref()?.located.resource.digest.clone()
