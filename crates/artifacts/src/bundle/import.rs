@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use straightway_ledger::{Item, Text};
 use straightway_mirrors::Family;
-use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
+use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob, SupersededFiles};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferMirror, TransferStream};
@@ -27,6 +27,7 @@ use super::update::{UpdatePlan, repository_of, skip_removed};
 /// A bundle of which only the list of artifacts has been read.
 pub(crate) struct ListedBundle<'a> {
     pub(crate) artifacts: Vec<RecordWithMirror>,
+    pub(crate) superseded: SupersededFiles,
     digest: String,
     mode: ImportMode,
     input: BundleInput<'a>,
@@ -39,6 +40,9 @@ pub(crate) struct OpenBundle<'a> {
     /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
     pub(crate) update: UpdatePlan,
+    pub(crate) superseded: SupersededFiles,
+    /// The findings that come before [`Self::settle`], which completes them.
+    pub(crate) report: ImportReport,
     store: BundleStore,
     staging: Staging,
     /// The total length of the distinct blobs.
@@ -76,9 +80,9 @@ impl<'a> ListedBundle<'a> {
     ) -> Result<Self, TransferError> {
         let (input, contents) = BundleInput::open(mode, stream, source).await?;
         let digest = contents.digest();
-        let BundleContents { artifacts, reused: reused_blobs, .. } = contents;
+        let BundleContents { artifacts, reused: reused_blobs, superseded, .. } = contents;
         let artifacts = find_sites(proxy, operator, artifacts)?;
-        Ok(Self { artifacts, digest, mode, input, reused_blobs })
+        Ok(Self { artifacts, superseded, digest, mode, input, reused_blobs })
     }
 
     pub(crate) fn is_update(&self) -> bool {
@@ -95,7 +99,7 @@ impl<'a> ListedBundle<'a> {
         skips_missing: bool,
         is_trusted: bool,
     ) -> Result<OpenBundle<'a>, TransferError> {
-        let Self { mut artifacts, digest, mode, input, reused_blobs } = self;
+        let Self { mut artifacts, superseded, digest, mode, input, reused_blobs } = self;
         // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
         let is_for_one_route = operator.route.is_some() && mode == ImportMode::Artifacts;
         let mut store = BundleStore::new(proxy, access, is_for_one_route);
@@ -121,6 +125,8 @@ impl<'a> ListedBundle<'a> {
             artifacts,
             digest,
             update,
+            superseded,
+            report: ImportReport::default(),
             store,
             staging: Staging::new(&access.ledger),
             total_bytes: 0,
@@ -209,7 +215,7 @@ impl OpenBundle<'_> {
             reused_files: self.reused_blobs.len(),
             reused_bytes: self.reused_blobs.iter().map(|(reused, _)| reused.blob.len).sum(),
             skipped: std::mem::take(&mut self.update.skipped_versions),
-            ..ImportReport::default()
+            ..std::mem::take(&mut self.report)
         };
         if self.mode == ImportMode::Blobs {
             return report;

@@ -23,6 +23,10 @@ pub struct ImportReport {
     pub skipped: BTreeSet<String>,
     /// The branches and tags that this site lacks or has set itself, and that an update only lists again.
     pub skipped_tags: BTreeSet<String>,
+    /// The versions that were skipped because this site has them with other bytes.
+    pub conflicting: BTreeSet<String>,
+    /// The own versions of which an update replaces files.
+    pub replaced: BTreeSet<String>,
     /// The removed versions, branches and tags that the import brings back.
     pub restored: BTreeSet<String>,
     /// The versions that were marked as withdrawn at this site, and that the bundle offers again.

@@ -20,6 +20,7 @@ use super::evicted::EvictedVersions;
 use super::labels::settle_labels;
 use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
+use super::replacement::Replacement;
 use crate::bundle::{
     BlobSource, BundleRepair, ImportAccess, ImportReport, ListedBundle, OpenBundle, repository_of,
 };
@@ -221,18 +222,21 @@ impl Importer {
         if !is_trusted && listed.is_update() {
             return Err(KeepError::Forbidden(ONLY_WHOLE_BUNDLES.to_owned()));
         }
+        let mut conflicting = BTreeSet::new();
         if mode == ImportMode::Artifacts {
-            own::admit(&mut listed.artifacts, rights)?;
+            let ListedBundle { artifacts, superseded, .. } = &mut listed;
+            own::admit(artifacts, rights)?;
+            conflicting = own::skip_conflicting(&self.ledger.read(), artifacts, superseded);
         }
         let opening = listed.open(proxy, &self.access, operator, skips_missing, is_trusted);
         let mut bundle = Box::pin(opening).await?;
+        bundle.report.conflicting = conflicting;
         if mode == ImportMode::Artifacts {
             let features =
                 bundle.artifacts.iter().map(|(_, record)| ReleaseFeature::of_record(record));
             self.ledger.require(features.max().flatten()).await?;
-            let ledger = self.ledger.read();
-            own::reconcile(&ledger, &mut bundle.artifacts)?;
-            let new_keys = own::unpublished_keys(&ledger, &bundle.artifacts);
+            self.reconcile(&mut bundle)?;
+            let new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
             if let Some(key) = new_keys.iter().find(|key| bundle.replaced_keys().contains(*key)) {
                 return Err(KeepError::Conflict(format!(
                     "{} already exists as a kept file of the service; first remove it with rm",
@@ -241,6 +245,13 @@ impl Importer {
             }
         }
         Ok(bundle)
+    }
+
+    fn reconcile(&self, bundle: &mut OpenBundle<'_>) -> Result<Replacement, KeepError> {
+        let replacement =
+            own::reconcile(&self.ledger.read(), &mut bundle.artifacts, &bundle.superseded)?;
+        bundle.report.replaced = replacement.versions.values().cloned().collect();
+        Ok(replacement)
     }
 
     /// Makes the checks and decisions of an import, and changes nothing.
@@ -348,9 +359,12 @@ impl Importer {
     ) -> Result<(ImportReport, KeepList), KeepError> {
         let lacks_room = kept == KeptPart::NoRoom;
         let keep = request.keep.filter(|_| !lacks_room);
-        let new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
+        let mut new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
+        if !bundle.report.replaced.is_empty() {
+            new_keys.extend(self.reconcile(&mut bundle)?.keys);
+        }
         own::await_turn(&self.ledger, lease.id, &new_keys).await?;
-        own::reconcile(&self.ledger.read(), &mut bundle.artifacts)?;
+        self.reconcile(&mut bundle)?;
         if keep.is_none() || kept == KeptPart::Own {
             bundle
                 .update
@@ -360,7 +374,7 @@ impl Importer {
         // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
         self.ledger.read().check_preconditions(&bundle.update.preconditions)?;
         let owner = HoldOwner::Bundle(bundle.digest.as_str().into());
-        let store_files = async {
+        let receive_files = async {
             if keep.is_some() {
                 Box::pin(self.leftovers.clear(lease, IncompleteBodyPolicy::Drop)).await?;
             }
@@ -368,6 +382,15 @@ impl Importer {
             if !bundle.replaced_keys().is_empty() {
                 Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
             }
+            Ok::<_, KeepError>(())
+        };
+        lease.renew_during(receive_files).await?;
+        let mut additions = LedgerAdditions::default();
+        if !bundle.report.replaced.is_empty() {
+            let purging = self.purge_superseded(lease, &mut bundle, request.requester);
+            additions.entries = Box::pin(purging).await?;
+        }
+        let store_files = async {
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
             let assigns_tags = request.purpose == ImportPurpose::Upload
                 && bundle.artifacts.iter().any(|(_, record)| record.has_labels())
@@ -388,7 +411,6 @@ impl Importer {
             Ok((report, label_changes, resolved_paths))
         };
         let (report, label_changes, resolved_paths) = lease.renew_during(store_files).await?;
-        let mut additions = LedgerAdditions::default();
         additions.note = label_changes.note();
         let mut keys_with_bodies = BTreeSet::new();
         for (artifact, paths) in bundle.artifacts.into_iter().zip(resolved_paths) {
@@ -419,6 +441,24 @@ impl Importer {
         label_changes.forget_removed_tags(&self.ledger).await;
         keeps.tags.merge(label_changes.moved_tags());
         Ok((ImportReport { tags: keeps.tags.clone(), ..report }, keeps))
+    }
+
+    /// Makes way for the verified bytes that replace published ones. Returns the holds that the commit must restore.
+    async fn purge_superseded(
+        &self,
+        lease: &mut CommandLease,
+        bundle: &mut OpenBundle<'_>,
+        requester: &Requester,
+    ) -> Result<Vec<Addition>, KeepError> {
+        // Another update may have come first while the files arrived.
+        let replacement = self.reconcile(bundle)?;
+        let files = self.files_to_lease(&wanted_paths(bundle)).await;
+        bundle.update.preconditions.retain(|precondition| !replacement.may_break(precondition));
+        self.ledger.read().check_preconditions(&bundle.update.preconditions)?;
+        let purge = replacement.purge(&self.ledger, requester);
+        let holds = self.leases.restart_after(purge, lease, requester, files).await?;
+        own::await_turn(&self.ledger, lease.id, &replacement.keys).await?;
+        Ok(holds)
     }
 
     /// Fails if the commit of `bundle` would be refused now. The reference is exclusive because the bundle's stream is not `Sync`.

@@ -5,7 +5,7 @@
 //!
 //! | file | command |
 //! |---|---|
-//! | `import.rs`, `own.rs` | `import`, and its rules for own names |
+//! | `import.rs`, `own.rs`, `replacement.rs` | `import`, its rules for own names, and the own files that an update replaces |
 //! | `push/` | pushes of images, and their retention |
 //! | `keep.rs` | `POST /api/keeps` |
 //! | `commit.rs` | the commit of each command that adds files |
@@ -39,6 +39,7 @@ mod purge;
 mod push;
 mod records;
 mod remove;
+mod replacement;
 mod tag;
 mod verify;
 mod verify_report;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use straightway_ledger::{
     Action, Command, Discard, Item, LeaseId, Ledger, Removal, RepositoryId, Text,
 };
+use straightway_mirrors::bundle::SupersededFiles;
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{Family, UpstreamLocation};
 use straightway_proxy::clock::now_ms;
@@ -13,6 +14,7 @@ use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::{Route, Routes};
 use tokio::time::{Instant, sleep};
 
+use super::replacement::Replacement;
 use crate::bundle::{RecordWithMirror, image_name, repository_of};
 use crate::error::KeepError;
 use crate::keep::Keeps;
@@ -175,55 +177,108 @@ pub(super) fn is_kept_by_default((site, record): &RecordWithMirror) -> bool {
         && (record.kind.family() != Family::Hub || site.route().reserves(&record.repository))
 }
 
+/// Drops the packages of a backup or an update that contradict the ledger, and returns their names. If nothing else is left to import,
+/// they stay for [`reconcile`] to refuse.
+pub(super) fn skip_conflicting(
+    ledger: &Ledger,
+    artifacts: &mut Vec<RecordWithMirror>,
+    superseded: &SupersededFiles,
+) -> BTreeSet<String> {
+    let is_conflicting = |(site, record): &RecordWithMirror| {
+        let id = repository_of(site, record).version(record.version.as_str());
+        is_package(record)
+            && !record.is_local
+            && ledger.item(&id).is_some_and(|item| compare(record, item, superseded).is_err())
+    };
+    if artifacts.iter().all(is_conflicting) {
+        return BTreeSet::new();
+    }
+    artifacts.extract_if(.., |it| is_conflicting(it)).map(|(_, record)| record.name()).collect()
+}
+
 /// Refuses packages that contradict the ledger or each other. The others take over what was published before, or else get today's date.
 pub(super) fn reconcile(
     ledger: &Ledger,
     artifacts: &mut [RecordWithMirror],
-) -> Result<(), KeepError> {
+    superseded: &SupersededFiles,
+) -> Result<Replacement, KeepError> {
     let mut bundled = BTreeMap::new();
+    let mut replacement = Replacement::default();
     for (site, record) in artifacts.iter_mut().filter(|(_, record)| is_package(record)) {
         let id = repository_of(site, record).version(record.version.as_str());
-        let item = ledger.item(&id);
-        let was_own = bundled.insert(id, record.is_own).or(item.map(Item::is_own));
-        // The two would share one record, and a tarball's key.
-        if was_own.is_some_and(|was_own| was_own != record.is_own) {
-            return Err(KeepError::Conflict(format!(
-                "{} already exists, as an own version on one side and as the service's on the other; remove one of them with rm",
-                record.name()
-            )));
+        if bundled.insert(id.clone(), record.is_own).is_some_and(|it| it != record.is_own) {
+            return Err(ownership_conflict(record));
         }
-        if !record.is_own {
-            continue;
+        if let Some(item) = ledger.item(&id) {
+            let replaced_paths = compare(record, item, superseded)?;
+            if !replaced_paths.is_empty() {
+                let keys = replaced_paths.iter().filter_map(|path| key_of(site.route(), path));
+                replacement.keys.extend(keys);
+                replacement.versions.insert(id, record.name());
+            } else if record.is_own {
+                item.records().for_each(|published| take_over(record, &published));
+            }
         }
-        for published in item.into_iter().flat_map(Item::records) {
-            take_over(record, &published)?;
+        if record.is_own {
+            stamp(record);
         }
-        stamp(record);
     }
-    Ok(())
+    Ok(replacement)
 }
 
-fn take_over(record: &mut ArtifactRecord, published: &ArtifactRecord) -> Result<(), KeepError> {
-    for file in &mut record.files {
-        let mut namesakes = published.files.iter();
-        let Some(earlier) = namesakes.find(|other| other.name.eq_ignore_ascii_case(&file.name))
-        else {
+/// Decides whether a package may join its version in the ledger. Returns the paths of the published files that it replaces.
+fn compare(
+    record: &ArtifactRecord,
+    item: &Item,
+    superseded: &SupersededFiles,
+) -> Result<Vec<String>, KeepError> {
+    if item.is_own() != record.is_own {
+        return Err(ownership_conflict(record));
+    }
+    let mut replaced_paths = Vec::new();
+    if !record.is_own {
+        return Ok(replaced_paths);
+    }
+    for earlier in item.records().flat_map(|published| published.files) {
+        let Some(file) = record.files.iter().find(|file| {
+            file.name.eq_ignore_ascii_case(&earlier.name)
+                && (file.name != earlier.name || file.digest != earlier.digest)
+        }) else {
             continue;
         };
-        if earlier.name != file.name || earlier.digest != file.digest {
+        if record.is_local
+            || file.name != earlier.name
+            || !superseded.had(record, file, &earlier.digest)
+        {
             return Err(KeepError::Conflict(format!(
                 "the file {} already exists with other bytes; publish a new version, or first remove {} with rm",
                 earlier.name,
-                published.name()
+                record.name()
             )));
         }
-        file.upload_time = earlier.upload_time.clone().or(file.upload_time.take());
+        replaced_paths.push(record.path_of(file));
+    }
+    Ok(replaced_paths)
+}
+
+/// An own version and the service's would share one record, and a tarball's key.
+fn ownership_conflict(record: &ArtifactRecord) -> KeepError {
+    KeepError::Conflict(format!(
+        "{} already exists, as an own version on one side and as the service's on the other; remove one of them with rm",
+        record.name()
+    ))
+}
+
+fn take_over(record: &mut ArtifactRecord, published: &ArtifactRecord) {
+    for file in &mut record.files {
+        if let Some(earlier) = published.files.iter().find(|other| other.name == file.name) {
+            file.upload_time = earlier.upload_time.clone().or(file.upload_time.take());
+        }
     }
     record.time = published.time.clone().or(record.time.take());
     if record.is_local && published.document.is_some() {
         record.document.clone_from(&published.document);
     }
-    Ok(())
 }
 
 /// Dates a new version, because a client that asks for a minimum age refuses files without a date.
@@ -243,12 +298,14 @@ pub(super) fn unpublished_keys(ledger: &Ledger, artifacts: &[RecordWithMirror]) 
         let published: BTreeSet<_> =
             ledger.item(&id).into_iter().flat_map(Item::files).map(|file| &file.key).collect();
         let paths = record.files.iter().map(|file| record.path_of(file));
-        let paths = paths.filter_map(|path| KeepablePath::relative_to(site.route(), &path));
-        keys.extend(
-            paths.map(|path| Text::from(path.stem())).filter(|key| !published.contains(key)),
-        );
+        let bundled = paths.filter_map(|path| key_of(site.route(), &path));
+        keys.extend(bundled.filter(|key| !published.contains(key)));
     }
     keys
+}
+
+fn key_of(route: &Arc<Route>, path: &str) -> Option<Text> {
+    Some(KeepablePath::relative_to(route, path)?.stem().into())
 }
 
 /// Deletes what the members of a cluster have cached of the service under the keys of new files. An import replaces only the replicas,

@@ -14,7 +14,7 @@ use crate::node::commands::Bundle;
 use crate::scenario::{Command, Setup, Step, Target, Variety};
 use crate::site::Site;
 use crate::world::catalog::{MANIFEST_TYPE, Repository, Tag, Version, sha256};
-use crate::world::releases::{Build, Kind, Release};
+use crate::world::releases::{Build, Delivery, Kind, Release};
 
 /// By version, and by whether it is an update of the version before. Each names the default tag.
 type Bundles = BTreeMap<(Version, bool), Bytes>;
@@ -83,36 +83,54 @@ pub(crate) fn rebuilt_package(version: Version) -> Bytes {
 /// What `import` makes of a tarball, a wheel or the archive of an image.
 pub(crate) fn own_release(release: Release, build: Build) -> Bytes {
     let file = release.file(build);
-    let name = release.kind.repository();
-    let version = release.version();
     let mut bodies = BTreeMap::from([(file.digest.clone(), &file.bytes[..])]);
-    let paths: Vec<_> = [file.path.clone()].into_iter().chain(release.twin_path()).collect();
+    if release.kind != Kind::Image {
+        let record = ArtifactRecord { is_local: true, ..own_package(release, build) };
+        return archive(record, &bodies, BTreeSet::new());
+    }
+    let config = release.config();
+    let manifest = release.manifest(build);
+    let mut layout = LayoutWriter::default();
+    let root = layout.add_document(manifest.clone());
+    let tagged = format!("{}:{}", release.kind.repository(), release.version());
+    layout.add_image(tagged, MANIFEST_TYPE, &root, &AbsentBlobs::default());
+    bodies.extend([(config.digest.clone(), &config.bytes[..]), (root.hex, &manifest[..])]);
+    pack(layout, &bodies, BTreeSet::new())
+}
+
+/// What another site exports of both releases of a package. With a `base`, it is an update.
+pub(crate) fn delivery(delivery: Delivery) -> Bytes {
+    let builds = delivery.builds();
+    let files = builds.map(|(release, build)| release.file(build));
+    let bodies = files.iter().map(|file| (file.digest.clone(), &file.bytes[..])).collect();
+    let mut layout = LayoutWriter::default();
+    for (release, build) in builds {
+        layout.add_artifact(own_package(release, build)).expect("a version");
+    }
+    let base = delivery.base.map(|build| own_package(delivery.release, build));
+    pack(layout, &bodies, base.iter().flat_map(EarlierFile::all_of).collect())
+}
+
+fn own_package(release: Release, build: Build) -> ArtifactRecord {
+    let file = release.file(build);
+    let paths: Vec<_> = [file.path].into_iter().chain(release.twin_path()).collect();
+    package_version(release.kind, &release.version(), &paths, &file.bytes)
+}
+
+fn package_version(kind: Kind, version: &str, paths: &[String], body: &[u8]) -> ArtifactRecord {
+    let name = kind.repository();
     let package = |kind, algorithm| ArtifactRecord {
-        files: paths.iter().map(|path| package_file(path, &file.bytes, algorithm)).collect(),
+        files: paths.iter().map(|path| package_file(path, body, algorithm)).collect(),
         is_own: true,
-        is_local: true,
-        ..ArtifactRecord::new(kind, name.to_owned(), version.clone())
+        ..ArtifactRecord::new(kind, name.to_owned(), version.to_owned())
     };
-    let record = match release.kind {
-        Kind::Npm => {
-            let entry = json!({ "name": name, "version": version });
-            let document = Some(serde_json::from_value(entry).expect("an entry"));
-            let tags = ["latest".to_owned()].into();
-            ArtifactRecord { document, tags, ..package(RecordKind::Npm, Algorithm::Sha512) }
-        }
-        Kind::Wheel => package(RecordKind::PyPi, Algorithm::Sha256),
-        Kind::Image => {
-            let config = release.config();
-            let manifest = release.manifest(build);
-            let mut layout = LayoutWriter::default();
-            let root = layout.add_document(manifest.clone());
-            let tagged = format!("{name}:{version}");
-            layout.add_image(tagged, MANIFEST_TYPE, &root, &AbsentBlobs::default());
-            bodies.extend([(config.digest.clone(), &config.bytes[..]), (root.hex, &manifest[..])]);
-            return pack(layout, &bodies, BTreeSet::new());
-        }
-    };
-    archive(record, &bodies, BTreeSet::new())
+    if kind == Kind::Wheel {
+        return package(RecordKind::PyPi, Algorithm::Sha256);
+    }
+    let entry = json!({ "name": name, "version": version });
+    let document = Some(serde_json::from_value(entry).expect("an entry"));
+    let tags = ["latest".to_owned()].into();
+    ArtifactRecord { document, tags, ..package(RecordKind::Npm, Algorithm::Sha512) }
 }
 
 fn package_file(path: &str, body: &[u8], algorithm: Algorithm) -> RecordedFile {

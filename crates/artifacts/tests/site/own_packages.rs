@@ -12,7 +12,7 @@ use self::model::{Action, Answer, Slip};
 use self::run::{Step, Trouble, run};
 use crate::scenario::transfer::Medium;
 use crate::scenario::{Activation, CatchUp, Setup};
-use crate::world::releases::{Build, Kind, Release};
+use crate::world::releases::{Build, Delivery, Kind, Release};
 use crate::{ONE_TEST, offline_site, search_with};
 
 const RESERVE: Step = Step::Reserve(Activation::Reload);
@@ -69,6 +69,52 @@ fn a_name_takes_other_bytes_only_after_its_removal() {
     let answers =
         passes(rounds(2, 4), &[RESERVE, publish(0, WHEEL, Build::First), again, remove, again]);
     assert_eq!(answers, [Answer::Done, Answer::OtherBytes, Answer::Done, Answer::Done]);
+}
+
+#[test]
+fn a_backup_leaves_other_bytes_alone() {
+    let backup = Delivery { release: WHEEL, build: Build::Second, base: None };
+    let steps = [RESERVE, publish(0, WHEEL, Build::First), Step::Run(0, Action::Deliver(backup))];
+    assert_eq!(passes(1, &steps), [Answer::Done, Answer::Done]);
+}
+
+#[test]
+fn no_member_serves_the_bytes_that_an_update_has_replaced() {
+    for (release, catch_up) in [(WHEEL, CatchUp::BySnapshot), (TARBALL, CatchUp::ByLog)] {
+        // The replica of the absent member looks newer than its successor.
+        let steps = [
+            RESERVE,
+            Step::SetClocks(3600),
+            publish(0, release, Build::First),
+            Step::SetClocks(0),
+            Step::Kill(2),
+            Step::Run(0, update(release, Build::First, Build::Second)),
+            Step::Return(catch_up),
+            Step::TryBackup(2),
+        ];
+        assert_eq!(passes(3, &steps), [Answer::Done, Answer::Done]);
+    }
+}
+
+#[test]
+fn an_update_replaces_a_file_although_nothing_more_can_be_kept() {
+    let [forth, back] = [[Build::First, Build::Second], [Build::Second, Build::First]]
+        .map(|[base, build]| Step::Run(0, update(TARBALL, base, build)));
+    assert_eq!(passes(1, &[RESERVE, back, Step::Fill, forth]), [Answer::Done, Answer::Done]);
+}
+
+#[test]
+fn a_repeated_update_finishes_an_interrupted_replacement() {
+    for (members, trouble) in [(1, Trouble::Kill(0)), (3, Trouble::Leave)] {
+        let mut steps = vec![RESERVE, publish(0, WHEEL, Build::First)];
+        for events in (1..60).step_by(rounds(7, 1)) {
+            steps.extend([
+                Step::Interrupt(0, update(WHEEL, Build::First, Build::Second), events, trouble),
+                Step::Run(0, update(WHEEL, Build::Second, Build::First)),
+            ]);
+        }
+        passes(members, &steps);
+    }
 }
 
 #[test]
@@ -198,6 +244,10 @@ fn own_versions_are_kept_by_default_and_stay_own_in_a_backup() {
 
 fn publish(pick: usize, release: Release, build: Build) -> Step {
     Step::Run(pick, Action::Publish(release, build))
+}
+
+fn update(release: Release, base: Build, build: Build) -> Action {
+    Action::Deliver(Delivery { release, build, base: Some(base) })
 }
 
 /// Returns the answers to all commands.

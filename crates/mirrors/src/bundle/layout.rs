@@ -16,6 +16,7 @@ use super::images::attach_referrers;
 use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
+use super::superseded::SupersededFiles;
 use crate::digest::Algorithm;
 use crate::preset::Family;
 use crate::record::image::OCI_INDEX;
@@ -59,6 +60,8 @@ pub struct BundleContents {
     pub blobs: Vec<BundleBlob>,
     /// The blobs that an incremental bundle omits because earlier bundles contain them.
     pub reused: Vec<ReusedBlob>,
+    /// The files that an incremental bundle replaces.
+    pub superseded: SupersededFiles,
     /// The manifests and configurations with their hex digests. Each document comes after a document that refers to it.
     pub documents: Vec<(String, Vec<u8>)>,
     pub(super) index: Vec<u8>,
@@ -352,6 +355,7 @@ impl LayoutReader {
         }
         let artifacts = attach_referrers(artifacts, |files| charge_files(&mut budget, files))?;
         let mut earlier_files = self.earlier_files()?;
+        let superseded = SupersededFiles::find(&artifacts, earlier_files.values().flatten());
         let mut reused_blobs = Vec::new();
         blobs.retain(|blob| {
             let Some(files) = earlier_files.remove(&blob.hex) else { return true };
@@ -362,6 +366,7 @@ impl LayoutReader {
             artifacts,
             blobs,
             reused: reused_blobs,
+            superseded,
             documents: self.documents,
             index: self.index,
             file_count: MAX_BUNDLE_FILES - budget,

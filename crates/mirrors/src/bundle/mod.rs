@@ -14,6 +14,7 @@ mod images;
 mod layout;
 mod limits;
 mod reader;
+mod superseded;
 mod writer;
 
 pub use archive::{END_OF_ARCHIVE, EntryName, EntryReader, EntryStep, first_block, padding};
@@ -23,4 +24,5 @@ pub use error::BundleError;
 pub use layout::{BundleContents, ImageParts, ImportMode, check_marker};
 pub use limits::{MAX_BUNDLE_FILES, MAX_DOCUMENT_BYTES, MAX_VERSION_FILES, check_document_len};
 pub use reader::{BundleReader, BundleStep};
+pub use superseded::SupersededFiles;
 pub use writer::{AbsentBlobs, LayoutPart, LayoutWriter};

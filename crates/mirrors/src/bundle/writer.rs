@@ -20,6 +20,7 @@ use super::layout::{
 use super::limits::{
     MAX_BUNDLE_FILES, MAX_TOTAL_BYTES, TOO_MANY_BYTES, TOO_MANY_FILES, check_document_len,
 };
+use super::superseded::SupersededFiles;
 use crate::kinds::hub::api::HubRequest;
 use crate::preset::Family;
 use crate::record::ArtifactRecord;
@@ -180,16 +181,26 @@ impl LayoutWriter {
     }
 
     /// Builds the metadata of an incremental bundle, which omits the content of `earlier_files` because previous bundles delivered it. If
-    /// no content can be omitted, the result is an ordinary bundle.
+    /// no content is omitted or superseded, the result is an ordinary bundle.
     pub fn finish_since(
         mut self,
         mut earlier_files: BTreeSet<EarlierFile>,
     ) -> Result<BundleContents, BundleError> {
         let full_bundle = self.take_contents()?;
         // Never omit an empty file, because that would add a dependency on an earlier bundle without saving any content.
-        let needed_digests: BTreeSet<_> =
+        let mut omissible_blobs: BTreeSet<_> =
             full_bundle.blobs.iter().filter(|blob| blob.len > 0).map(|blob| &blob.hex).collect();
-        earlier_files.retain(|file| needed_digests.contains(&file.blob) && file.is_valid());
+        let superseded = SupersededFiles::find(&full_bundle.artifacts, &earlier_files);
+        // The earlier bundles have no order, so the other site may have replaced even the bytes that one of them has brought.
+        for package in &full_bundle.artifacts {
+            let successors = package.files.iter().filter(|it| superseded.is_successor(package, it));
+            for hex in successors.filter_map(|file| file.blob.as_ref()) {
+                omissible_blobs.remove(hex);
+            }
+        }
+        earlier_files.retain(|file| {
+            file.is_valid() && (omissible_blobs.contains(&file.blob) || superseded.contains(file))
+        });
         if earlier_files.is_empty() {
             return Ok(full_bundle);
         }

@@ -304,6 +304,16 @@ fn report_warnings(report: &ImportReport) -> Vec<String> {
             "if you need one, set it with straightway tag",
         ),
         (
+            "skipped versions that this site has with other bytes",
+            &report.conflicting,
+            "to take one from a bundle instead, remove it with rm, and import a bundle that has its files",
+        ),
+        (
+            "the update replaces files that the other site has published again",
+            &report.replaced,
+            "update the locks that have their hashes",
+        ),
+        (
             "the import restores what this site has removed",
             &report.restored,
             "remove it again if you do not want it. To only replace lost files, use --repair",

@@ -31,7 +31,7 @@ path = '/huggingface/acme/m/'
 const CERTIFICATE: &str = "tls_cert = 'cert.pem'\ntls_key = 'key.pem'\n";
 const LISTENER: &str = "admin_tls = '127.0.0.1:0'\n";
 
-fn fixture(name: &str) -> PathBuf {
+pub(crate) fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
 }
 
@@ -132,7 +132,7 @@ impl Site {
     }
 }
 
-fn listener(node: &Node, kind: &str) -> SocketAddr {
+pub(crate) fn listener(node: &Node, kind: &str) -> SocketAddr {
     let prefix = format!("listening {kind}://");
     node.lines.iter().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
 }

@@ -6,7 +6,7 @@ use super::run::{Step, Trouble};
 use crate::cluster::link::Fate;
 use crate::scenario::transfer::Medium;
 use crate::scenario::{Activation, CatchUp, Pick, Setup, Variety};
-use crate::world::releases::{Build, Kind, Release};
+use crate::world::releases::{Build, Delivery, Kind, Release};
 
 struct Generator {
     random: Random,
@@ -59,6 +59,7 @@ impl Generator {
             return Step::Run(pick, Action::Untag);
         }
         match self.random.below(20) {
+            0..3 if self.kind != Kind::Image => Step::Run(pick, Action::Deliver(self.delivery())),
             0..7 => Step::Run(pick, self.action()),
             7..15 => {
                 let limit = self.random.one_of(&[10, 30, 60]);
@@ -89,6 +90,13 @@ impl Generator {
             11 => Action::ExportKept,
             _ => Action::Slip(release, self.random.one_of(&Slip::ALL)),
         }
+    }
+
+    fn delivery(&mut self) -> Delivery {
+        let (base, build) =
+            self.random.one_of(&[(Build::First, Build::Second), (Build::Second, Build::First)]);
+        let base = self.random.one_of(&[None, Some(base), Some(base)]);
+        Delivery { release: self.release(), build, base }
     }
 
     fn trouble(&mut self) -> Trouble {

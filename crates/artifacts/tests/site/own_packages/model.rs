@@ -1,7 +1,7 @@
 //! What is published according to the commands, without I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::world::releases::{Build, Kind, Release};
+use crate::world::releases::{Build, Delivery, Kind, Release};
 
 /// One state that the commands allow.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +17,8 @@ pub(super) const TAG: &str = "next";
 pub(super) enum Action {
     /// An import without `--keep`.
     Publish(Release, Build),
+    /// The import of a backup or an update. If it is interrupted, it is repeated.
+    Deliver(Delivery),
     Remove(Release),
     /// The command `tag`, for a release of npm.
     Tag(Release),
@@ -94,6 +96,18 @@ fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
             } else {
                 Vec::new()
             }
+        }
+        Action::Deliver(delivery) => {
+            let is_taken = |(release, build): &(Release, Build)| {
+                state.builds.get(release).is_none_or(|present| {
+                    present == build
+                        || *release == delivery.release && Some(*present) == delivery.base
+                })
+            };
+            let taken: Vec<_> = delivery.builds().into_iter().filter(is_taken).collect();
+            let mut next = state.clone();
+            next.builds.extend(taken.iter().copied());
+            if taken.is_empty() { Vec::new() } else { vec![next] }
         }
         Action::Remove(release) => vec![without(release)],
         Action::Tag(release) if state.builds.contains_key(&release) => {

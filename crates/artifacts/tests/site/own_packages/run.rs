@@ -26,7 +26,7 @@ use crate::scenario::transfer::Medium;
 use crate::scenario::{Activation, CatchUp, Pick, Setup};
 use crate::site::{ROOMY_CACHE_BYTES, Site, TASK_LIMIT};
 use crate::world::catalog::{File, Repository, sha256};
-use crate::world::releases::{Build, Kind, Release};
+use crate::world::releases::{Build, Delivery, Kind, Release};
 use crate::world::time::Task;
 
 /// After this many downloads through a member, it has a copy.
@@ -50,6 +50,8 @@ pub(super) enum Step {
     /// The member stays down if the others are a majority with room for the files.
     Kill(Pick),
     Return(CatchUp),
+    /// All clocks are ahead by this many seconds.
+    SetClocks(i64),
     /// Leases take all the room for keeps.
     Fill,
     Flood,
@@ -141,12 +143,20 @@ impl Run {
             Step::Run(pick, action) => self.run_command(pick, action)?,
             Step::Interrupt(pick, action, events, trouble) => {
                 self.interrupt(pick, action, events, trouble)?;
+                if matches!(action, Action::Deliver(_)) {
+                    self.run_command(pick, action)?;
+                }
             }
             Step::Kill(pick) => self.kill(pick)?,
             Step::Return(catch_up) => {
                 self.site.return_all(catch_up)?;
                 self.site.timeline.pass(NOTICE_TIME);
                 self.may_be_leased = false;
+            }
+            Step::SetClocks(seconds) => {
+                for machine in &self.site.machines {
+                    machine.clock.set_error(seconds * 1000);
+                }
             }
             Step::Fill => self.fill(),
             Step::Flood => self.site.flood(),
@@ -233,7 +243,7 @@ impl Run {
         let is_unexpected = match self.answers.last() {
             Some(Answer::NoRoom) => !self.is_full,
             Some(Answer::Failed(_)) => match action {
-                Action::Publish(..) => !self.may_be_leased,
+                Action::Publish(..) | Action::Deliver(_) => !self.may_be_leased,
                 Action::Untag => self.states.iter().all(|it| !it.tagged.is_empty()),
                 Action::Remove(release) | Action::Tag(release) => {
                     self.states.iter().all(|it| it.builds.contains_key(&release))
@@ -281,7 +291,7 @@ impl Run {
     }
 
     fn begin(&mut self, pick: Pick, action: Action, is_watched: bool) -> (Action, Task<Answer>) {
-        if let Action::Publish(release, _) = action {
+        if let Action::Publish(release, _) | Action::Deliver(Delivery { release, .. }) = action {
             self.kinds.insert(release.kind);
         }
         let network = self.site.network.clone();
@@ -452,6 +462,7 @@ async fn view_of(node: Arc<Node>, kinds: BTreeSet<Kind>) -> View {
 async fn perform(node: Arc<Node>, action: Action) -> Answer {
     let result = match action {
         Action::Publish(release, build) => node.publish(bundles::own_release(release, build)).await,
+        Action::Deliver(delivery) => node.publish(bundles::delivery(delivery)).await,
         Action::Remove(release) => node.remove(&release.name()).await,
         Action::Tag(release) => node.tag_package(&release.name(), TAG).await,
         Action::Untag => node.untag_package(Kind::Npm.repository(), TAG).await,

@@ -34,6 +34,22 @@ pub(crate) enum Build {
     Stranger,
 }
 
+/// Another site's bundle with `build` of a package's `release`, and the first build of its other release.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Delivery {
+    pub(crate) release: Release,
+    pub(crate) build: Build,
+    /// The build that the earlier bundle had, if this one is an update.
+    pub(crate) base: Option<Build>,
+}
+
+impl Delivery {
+    pub(crate) fn builds(self) -> [(Release, Build); 2] {
+        let other = Release { number: 1 - self.release.number, ..self.release };
+        [(self.release, self.build), (other, Build::First)]
+    }
+}
+
 impl Build {
     pub(crate) const ALL: [Self; 3] = [Self::First, Self::Second, Self::Stranger];
 }

@@ -9,7 +9,7 @@ use super::archives::{tarball, wheel};
 use super::packing::tar_gz_of;
 use super::site::Site;
 
-fn save(site: &Site, (name, bytes): (String, Vec<u8>)) -> String {
+pub(super) fn save(site: &Site, (name, bytes): (String, Vec<u8>)) -> String {
     fs::write(site.folder.path().join(&name), bytes).unwrap();
     name
 }

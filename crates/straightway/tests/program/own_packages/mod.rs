@@ -7,6 +7,7 @@ mod logins;
 mod neighbours;
 #[path = "../../../../mirrors/tests/mirrors/packing.rs"]
 pub(crate) mod packing;
+mod replaced;
 mod room;
 mod search;
 mod site;

@@ -1,0 +1,118 @@
+//! Backups and updates that have other bytes for a published file.
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::archives::{tarball, wheel};
+use super::imports::save;
+use super::site::{Site, TOKENS};
+use crate::admin_tls::{fixture, listener};
+
+const WHEEL: &str = "/pypi/packages/acme_tools-1.0-py3-none-any.whl";
+
+fn build(content: &str) -> (String, Vec<u8>) {
+    wheel("acme-tools", "1.0", "py3-none-any", content.as_bytes())
+}
+
+fn publish(site: &Site, file: (String, Vec<u8>)) {
+    site.run(&["import", &save(site, file)]).unwrap();
+}
+
+fn republish(site: &Site, content: &str) {
+    site.run(&["rm", "pypi:acme-tools@1.0"]).unwrap();
+    publish(site, build(content));
+}
+
+/// Returns the path of the bundle.
+fn export(site: &Site, name: &str, earlier: &[&str]) -> String {
+    let path = site.folder.path().join(name).to_str().unwrap().to_owned();
+    let mut words = vec!["export", "--kept", "-o", &path];
+    words.extend(earlier.iter().flat_map(|bundle| ["--since", bundle]));
+    site.run(&words).unwrap();
+    path
+}
+
+fn import(site: &Site, words: &[&str]) -> Value {
+    let printed = site.run(&[&["import", "--json"], words].concat()).unwrap();
+    serde_json::Deserializer::from_str(&printed).into_iter().next().unwrap().unwrap()
+}
+
+#[test]
+fn a_restore_skips_a_replaced_version_with_its_hold() {
+    let site = Site::start("");
+    publish(&site, build("other"));
+    publish(&site, tarball("@acme/ui", "2.0.0", b"mistake"));
+    let backup = export(&site, "backup", &[]);
+    site.run(&["rm", "npm:@acme/ui", "pypi:acme-tools"]).unwrap();
+    let right = tarball("@acme/ui", "2.0.0", b"right");
+    site.run(&["import", &save(&site, right.clone()), "--keep", "1d"]).unwrap();
+    let listed = || site.run(&["ls", "npm:@acme/ui"]).unwrap();
+
+    let report = import(&site, &[&backup]);
+    assert_eq!(report["conflicting"], json!(["npm:@acme/ui@2.0.0"]));
+    assert!(report["warnings"].to_string().contains("other bytes"), "{report}");
+    assert_eq!(site.get(WHEEL).body, build("other").1);
+    assert!(!listed().contains("forever"), "{}", listed());
+    assert_eq!(site.get("/npm/@acme/ui/-/ui-2.0.0.tgz").body, right.1);
+}
+
+#[test]
+fn an_update_replaces_only_the_bytes_of_its_base() {
+    let [centre, lab, rival] = [(); 3].map(|()| Site::start(""));
+    publish(&centre, build("mistake"));
+    let base = export(&centre, "base", &[]);
+    republish(&centre, "right");
+    publish(&centre, tarball("@acme/ui", "1.0.0", b""));
+    let update = export(&centre, "update", &[&base]);
+
+    publish(&rival, build("its own"));
+    assert_eq!(import(&rival, &[&update])["conflicting"], json!(["pypi:acme-tools@1.0"]));
+    assert_eq!(rival.get(WHEEL).body, build("its own").1);
+
+    import(&lab, &[&base]);
+    let whole = fs::read(&update).unwrap();
+    let mut damaged = whole.clone();
+    damaged[whole.windows(11).rposition(|bytes| bytes == b"payload.bin").unwrap()] ^= 1;
+    lab.run(&["import", &save(&lab, ("damaged".to_owned(), damaged))]).unwrap_err();
+    assert_eq!(import(&lab, &[&update, "--dry-run"])["replaced"], json!(["pypi:acme-tools@1.0"]));
+    assert_eq!(lab.get(WHEEL).body, build("mistake").1);
+
+    import(&lab, &[&update, "--keep", "1d"]);
+    assert_eq!(lab.get(WHEEL).body, build("right").1);
+    assert!(lab.run(&["ls", "pypi:acme-tools"]).unwrap().contains("forever"));
+    lab.run(&["verify", "pypi:"]).unwrap();
+
+    let addition = wheel("acme-tools", "1.0", "py3-none-win_amd64", b"only copy");
+    publish(&lab, addition.clone());
+    republish(&centre, "mistake");
+    import(&lab, &[&export(&centre, "back", &[&base, &update])]);
+    assert_eq!(lab.get(WHEEL).body, build("mistake").1);
+    assert_eq!(lab.get(&format!("/pypi/packages/{}", addition.0)).body, addition.1);
+}
+
+#[test]
+fn a_publisher_and_a_single_file_replace_nothing() {
+    let [cert, key] = ["tls-cert.pem", "tls-key.pem"].map(|it| fixture(it).display().to_string());
+    let centre = Site::start("");
+    let lab = Site::start(&format!(
+        "tls_cert = '{cert}'\ntls_key = '{key}'\nadmin_tls = '127.0.0.1:0'\n{TOKENS}"
+    ));
+    publish(&centre, build("mistake"));
+    let base = export(&centre, "base", &[]);
+    republish(&centre, "right");
+    let other = tarball("@acme/ui", "1.0.0", b"");
+    publish(&centre, other.clone());
+    let update = export(&centre, "update", &[&base]);
+    import(&lab, &[&base]);
+
+    let mut writer = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    writer.args(["import", &update, "--token-file", "writer", "--ca-file", &cert]);
+    writer.arg(format!("--admin-url=https://{}", listener(&lab.node, "admin-tls https")));
+    let writers_error = writer.current_dir(&lab.folder).output().unwrap().stderr;
+    let files = [build("right"), other].map(|file| save(&lab, file));
+    let admins_error = lab.run(&["import", &files[0], &files[1]]).unwrap_err();
+    for error in [String::from_utf8(writers_error).unwrap(), admins_error] {
+        assert!(error.contains("409") && error.contains("other bytes"), "{error}");
+    }
+}
