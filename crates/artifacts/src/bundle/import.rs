@@ -273,12 +273,12 @@ pub(super) fn find_sites(
         // These are facts about this site, which a bundle cannot know.
         record.is_retagged = false;
         record.clear_readers();
-        let site = match at_own_address(proxy, operator, &record) {
-            Some((site, name)) => {
-                record.repository = name;
-                site
-            }
-            None => site_for(proxy, operator, record.kind, record.mirror.as_deref())?,
+        let site = if let Some((site, name)) = at_own_address(proxy, operator, &record) {
+            record.repository = name;
+            site
+        } else {
+            let path = record.mirror.clone().or_else(|| reserving_path(proxy, &record));
+            site_for(proxy, operator, record.kind, path.as_deref())?
         };
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();
@@ -291,6 +291,20 @@ pub(super) fn find_sites(
         Ok((sites.entry(route.name().clone()).or_insert(Arc::new(site)).clone(), record))
     });
     sited_records.collect()
+}
+
+/// For a new own package, returns the path of the mirror that reserves its name. Several such mirrors may have different readers, so the
+/// operator must choose among them.
+fn reserving_path(proxy: &Proxy, package: &ArtifactRecord) -> Option<String> {
+    if !package.is_local || !package.kind.family().is_package() {
+        return None;
+    }
+    let routes = proxy.routes.load();
+    let mut reserving = routes.iter().filter(|route| {
+        route.preset() == Some(package.kind.preset()) && route.reserves(&package.repository)
+    });
+    let path = reserving.next()?.settings.path.clone();
+    reserving.next().is_none().then_some(path)
 }
 
 /// If an image is named with an address of the node, returns the mirror that its clients reach and the name for which they ask.

@@ -130,7 +130,12 @@ pub(super) fn admit(
             record.is_own = true;
             record.is_local = true;
         }
-        let advice = || format!("add {name:?} to own_names of the route {:?}", route.name());
+        let advice = || {
+            format!(
+                "name the mirror that reserves it with --route, or add {name:?} to own_names of the route {:?}",
+                route.name()
+            )
+        };
         if matches!(rights, ImportRights::OwnNames(_)) {
             if !is_reserved || !record.is_own {
                 return Err(KeepError::Forbidden(format!(

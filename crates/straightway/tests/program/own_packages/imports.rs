@@ -118,3 +118,20 @@ fn more_imports_than_may_run_at_once_all_wait_for_their_turn() {
         assert_eq!(client.answer("POST").unwrap().status, 200);
     }
 }
+
+#[test]
+fn a_package_goes_to_the_only_mirror_that_reserves_its_name() {
+    let site = Site::start("");
+    let origin = site.service.url();
+    let route = |path: &str| {
+        format!(
+            "\n[[route]]\nmirror = 'pypi'\npath = '/{path}/'\norigin = '{origin}/{path}/simple/'\nown_names = ['lab-*']"
+        )
+    };
+    site.edit_settings(|settings| settings.to_owned() + &route("lab"));
+    let file = save(&site, wheel("lab-tools", "1.0", "py3-none-any", b""));
+    site.run(&["import", &file]).unwrap();
+    assert_eq!(site.get(&format!("/lab/packages/{file}")).status, 200);
+    site.edit_settings(|settings| settings.to_owned() + &route("guests"));
+    assert!(site.run(&["import", &file]).unwrap_err().contains("--route"));
+}
