@@ -7,7 +7,9 @@
 mod describe;
 
 pub use crate::preset::uploads::account::{AccountRequest, MAX_ACCOUNT_BYTES, unpack_account_body};
-pub use crate::preset::uploads::archive::{SIGNATURE_BYTES, SeekRead, is_package_file};
+pub use crate::preset::uploads::archive::{
+    SIGNATURE_BYTES, SeekRead, has_package_ending, is_package_file, is_tar,
+};
 pub use crate::preset::uploads::error::{ArchiveFault, PackageError};
 pub use crate::preset::uploads::reader::{
     ArchiveDescriber, LabelRead, PackageWrite, Submission, UploadReader, UploadRequest,

@@ -33,11 +33,17 @@ impl<T: Read + Seek> SeekRead for T {}
 
 /// Whether a file that begins with `signature` is meant as a package. A bundle is a plain tar archive, whatever its name.
 pub fn is_package_file(file_name: &str, signature: &[u8]) -> bool {
-    let is_tar = signature.get(257..262) == Some(b"ustar");
-    !is_tar
-        && (signature.starts_with(b"\x1f\x8b")
-            || signature.starts_with(b"PK\x03\x04")
-            || [".whl", ".zip", ".tgz", ".tar.gz"].iter().any(|end| file_name.ends_with(end)))
+    !is_tar(signature) && (signature.starts_with(b"\x1f\x8b") || has_package_ending(file_name))
+}
+
+/// Whether a file is named like a package that can be published.
+pub fn has_package_ending(file_name: &str) -> bool {
+    [".whl", ".zip", ".tgz", ".tar.gz"].iter().any(|end| file_name.ends_with(end))
+}
+
+/// Whether a file that begins with `signature` declares itself a tar archive.
+pub fn is_tar(signature: &[u8]) -> bool {
+    signature.get(257..262) == Some(b"ustar")
 }
 
 /// Whether `file_name` is that of a zip archive. Any other package is a gzipped tar archive.

@@ -8,6 +8,7 @@ use straightway_mirrors::bundle::{
     BundleContents, BundleError, BundleReader, EntryName, EntryReader, EntryStep, ImportMode,
     MAX_DOCUMENT_BYTES, check_document_len, check_marker, first_block,
 };
+use straightway_mirrors::package::{SIGNATURE_BYTES, is_tar};
 
 use super::source::{BundleSource, SourceError, check_blobs, read_error_for, read_up_to};
 
@@ -25,7 +26,15 @@ pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     }
     let read = |len| read_up_to(&mut &file, len).map_err(read_error_for(path));
     let skip = |len: u64| (&file).seek_relative(len.cast_signed()).map_err(read_error_for(path));
-    let locations = scan(read, skip)?;
+    let claims_tar = is_tar(&read(SIGNATURE_BYTES)?);
+    (&file).rewind().map_err(read_error_for(path))?;
+    // The oldest tar format has no signature, so only a failure shows that this is something else.
+    let locations = scan(read, skip).map_err(|error| match error {
+        SourceError::Bundle(BundleError::Archive(_)) if !claims_tar => {
+            SourceError::UnknownFile(path.to_owned())
+        }
+        other => other,
+    })?;
     open_scanned_file(path, file, &locations)
 }
 

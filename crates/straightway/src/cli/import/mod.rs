@@ -60,7 +60,7 @@ const NO_UPGRADE_WARNING: &str = "the node or a proxy has refused to upgrade the
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct ImportArgs {
     /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout; or any number of your own
-    /// wheels, source archives and npm tarballs
+    /// wheels, source archives and npm tarballs, or a folder of them
     #[arg(value_name = "FILE|FOLDER", required = true, value_parser = path_parser())]
     from: Vec<PathBuf>,
     /// Serve the folder as this model, such as huggingface:acme/my-model, and never ask the service for that name
@@ -81,8 +81,8 @@ pub(super) struct ImportArgs {
     /// Only replace lost or damaged files of kept versions, and change no version, tag or keep
     #[arg(long, conflicts_with_all = ["keep", "skip_missing"])]
     repair: bool,
-    /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of
-    /// its kind]
+    /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, the one that
+    /// reserves a package's name, or the first of its kind]
     #[arg(long, value_name = "ROUTE")]
     route: Option<String>,
     /// File with the node's bearer token
@@ -91,7 +91,15 @@ pub(super) struct ImportArgs {
 }
 
 impl ImportArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
+    pub(super) async fn run(mut self, global: &GlobalOptions) -> Result<(), CommandFailure> {
+        if let [folder] = &self.from[..]
+            && is_folder(folder)
+            && self.own_name.is_none()
+            && !self.publish
+            && let Some(paths) = packages::list_folder(folder)
+        {
+            self.from = paths;
+        }
         let mode = self.mode().map_err(|reason| CommandFailure::Error(reason.into()))?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let name = self.name();

@@ -3,8 +3,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use straightway_mirrors::bundle::MAX_BUNDLE_FILES;
 use straightway_mirrors::package::{
-    SIGNATURE_BYTES, bundle_of_packages, describe_package, is_package_file,
+    SIGNATURE_BYTES, bundle_of_packages, describe_package, has_package_ending, is_package_file,
 };
 
 use super::scan::{ScanReport, name_of};
@@ -23,6 +24,23 @@ pub(super) fn is_package(path: &Path) -> Result<bool, SourceError> {
     Ok(is_package_file(name_of(path), &signature.map_err(read_error_for(path))?))
 }
 
+/// Returns the files of a folder that has packages and nothing else, as `FOLDER/*` would. A model may come with a wheel, too.
+pub(super) fn list_folder(folder: &Path) -> Option<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in folder.read_dir().ok()? {
+        let path = entry.ok()?.path();
+        let name = name_of(&path);
+        if paths.len() == MAX_BUNDLE_FILES || !has_package_ending(name) && !is_companion(name) {
+            return None;
+        }
+        if !name.starts_with('.') {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    paths.iter().any(|path| has_package_ending(name_of(path))).then_some(paths)
+}
+
 /// Opens all of `paths` as one bundle. Hidden files and companions, which `dist/*` may match, are left out with a warning.
 pub(super) fn open(paths: &[PathBuf]) -> Result<(BundleSource, ScanReport), SourceError> {
     let mut report = ScanReport::default();
@@ -36,7 +54,7 @@ pub(super) fn open(paths: &[PathBuf]) -> Result<(BundleSource, ScanReport), Sour
             let blobs = package.files.iter().filter_map(|file| file.blob.clone());
             blob_paths.extend(blobs.map(|hex| (hex, path.clone())));
             packages.push(package);
-        } else if name.starts_with('.') || COMPANION_ENDINGS.iter().any(|end| name.ends_with(end)) {
+        } else if is_companion(name) {
             report.warnings.push(format!("{} is no package, and is left out", path.display()));
         } else {
             return Err(SourceError::NoPackage(path.clone()));
@@ -46,4 +64,8 @@ pub(super) fn open(paths: &[PathBuf]) -> Result<(BundleSource, ScanReport), Sour
         return Err(SourceError::NoPackage(path.clone()));
     }
     Ok((BundleSource::Folder(bundle_of_packages(packages)?, blob_paths, BTreeMap::new()), report))
+}
+
+fn is_companion(name: &str) -> bool {
+    name.starts_with('.') || COMPANION_ENDINGS.iter().any(|end| name.ends_with(end))
 }

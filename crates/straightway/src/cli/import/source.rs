@@ -27,13 +27,15 @@ pub(super) enum SourceError {
     Package(#[from] PackageError),
     #[error("{} is no wheel, source archive or npm tarball, so nothing is imported; leave it out, and import a bundle or a folder by itself", .0.display())]
     NoPackage(PathBuf),
+    #[error("{} is no tar archive with a bundle or an image, and no wheel, source archive or npm tarball; decompress a bundle first, and get packages of other kinds from their service with warm --keep", .0.display())]
+    UnknownFile(PathBuf),
     #[error("reading {} failed", .0.display())]
     Read(PathBuf, #[source] io::Error),
     #[error(
         "a bundle that another tool has packed is first copied from the pipe to a temporary file, which failed; set TMPDIR, or import it as a file"
     )]
     Spool(#[source] io::Error),
-    #[error("{} holds neither a Hugging Face cache with files nor an OCI image layout; if it is a model, name it with --as huggingface:ORG/MODEL", .0.display())]
+    #[error("{} holds neither a Hugging Face cache with files nor an OCI image layout, and not only packages; name its wheels, source archives and npm tarballs one by one, or name a model with --as huggingface:ORG/MODEL", .0.display())]
     UnknownFolder(PathBuf),
     #[error("{} has no file that can be imported", .0.display())]
     NoFiles(PathBuf),

@@ -135,3 +135,28 @@ fn a_package_goes_to_the_only_mirror_that_reserves_its_name() {
     site.edit_settings(|settings| settings.to_owned() + &route("guests"));
     assert!(site.run(&["import", &file]).unwrap_err().contains("--route"));
 }
+
+#[test]
+fn a_folder_of_packages_stands_for_its_files() {
+    let site = Site::start("");
+    let (name, bytes) = wheel("acme-tools", "1.0", "py3-none-any", b"");
+    fs::create_dir(site.folder.path().join("dist")).unwrap();
+    save(&site, (format!("dist/{name}"), bytes.clone()));
+    save(&site, ("dist/.gitignore".to_owned(), b"*".into()));
+    site.run(&["import", "dist"]).unwrap();
+    assert_eq!(site.get(&format!("/pypi/packages/{name}")).body, bytes);
+    site.run(&["import", "dist", "--repair"]).unwrap();
+    save(&site, ("dist/config.json".to_owned(), b"{}".into()));
+    let error = site.run(&["import", "dist"]).unwrap_err();
+    assert!(error.contains("name its wheels") && error.contains("--as"), "{error}");
+}
+
+#[test]
+fn a_package_of_another_kind_is_not_called_damaged() {
+    let site = Site::start("");
+    let zip = wheel("a", "1", "py3-none-any", b"").1;
+    for (name, bytes) in [("a_1_all.deb", b"!<arch>\n".repeat(99)), ("a-1-0.conda", zip)] {
+        let error = site.run(&["import", &save(&site, (name.to_owned(), bytes))]).unwrap_err();
+        assert!(error.contains("other kinds") && !error.contains("damaged"), "{error}");
+    }
+}
