@@ -32,6 +32,7 @@ pub(crate) struct ListedBundle<'a> {
     mode: ImportMode,
     input: BundleInput<'a>,
     reused_blobs: Vec<ReusedBlob>,
+    new_versions: BTreeSet<String>,
 }
 
 /// A bundle in the middle of an import: its artifacts are admitted, but its files are not stored yet.
@@ -51,6 +52,8 @@ pub(crate) struct OpenBundle<'a> {
     input: BundleInput<'a>,
     /// The files that an incremental bundle omits, each with the location of a stored copy.
     reused_blobs: Vec<(ReusedBlob, ReuseSource)>,
+    /// The names of the versions that an incremental bundle adds or extends.
+    new_versions: BTreeSet<String>,
 }
 
 /// Lists and verifies a bundle without a node.
@@ -81,8 +84,9 @@ impl<'a> ListedBundle<'a> {
         let (input, contents) = BundleInput::open(mode, stream, source).await?;
         let digest = contents.digest();
         let BundleContents { artifacts, reused: reused_blobs, superseded, .. } = contents;
+        let new_versions = ReusedBlob::new_versions(&reused_blobs, &artifacts);
         let artifacts = find_sites(proxy, operator, artifacts)?;
-        Ok(Self { artifacts, superseded, digest, mode, input, reused_blobs })
+        Ok(Self { artifacts, superseded, digest, mode, input, reused_blobs, new_versions })
     }
 
     pub(crate) fn is_update(&self) -> bool {
@@ -99,7 +103,8 @@ impl<'a> ListedBundle<'a> {
         skips_missing: bool,
         is_trusted: bool,
     ) -> Result<OpenBundle<'a>, TransferError> {
-        let Self { mut artifacts, superseded, digest, mode, input, reused_blobs } = self;
+        let Self { mut artifacts, superseded, digest, mode, input, reused_blobs, new_versions } =
+            self;
         // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
         let is_for_one_route = operator.route.is_some() && mode == ImportMode::Artifacts;
         let mut store = BundleStore::new(proxy, access, is_for_one_route);
@@ -133,6 +138,7 @@ impl<'a> ListedBundle<'a> {
             mode,
             input,
             reused_blobs,
+            new_versions,
         })
     }
 }
@@ -253,7 +259,7 @@ impl OpenBundle<'_> {
             if earlier_files.any(|file| file.is_withdrawn && is_offered(&file.name)) {
                 report.reinstated.insert(record.name());
             }
-            report.artifacts.push(ImportedArtifact::of(record));
+            report.artifacts.push(ImportedArtifact::of(record, &self.new_versions));
             if let Some(canonical_name) = image_name(site, record) {
                 record.repository = canonical_name;
             }

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use straightway_ledger::TagChanges;
-use straightway_mirrors::bundle::{BundleContents, ImportMode};
+use straightway_mirrors::bundle::{BundleContents, ImportMode, ReusedBlob};
 use straightway_mirrors::record::ArtifactRecord;
 
 /// What an import has stored, or a dry run would store.
@@ -45,6 +45,7 @@ pub struct ImportReport {
 
 /// One artifact of an [`ImportReport`].
 #[derive(Debug, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent fields of an answer")]
 pub struct ImportedArtifact {
     /// The artifact's name, as `KIND:NAME`.
     pub name: String,
@@ -56,6 +57,9 @@ pub struct ImportedArtifact {
     pub bytes: u64,
     /// Whether the bundle contains all files of the artifact, except those that were deliberately omitted.
     pub complete: bool,
+    /// Whether the bundle is an update, and its earlier bundles lack this version or one of its files.
+    #[serde(rename = "new", skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
     /// Whether this is an own version, which exists at no origin.
     #[serde(skip)]
     pub is_own: bool,
@@ -78,9 +82,11 @@ impl ImportReport {
         let files = contents.artifacts.iter().flat_map(|artifact| &artifact.files);
         let sizes: BTreeMap<_, _> =
             files.filter_map(|file| Some((file.blob.as_ref()?, file.size))).collect();
-        let artifacts = contents.artifacts.iter().filter(|_| mode == ImportMode::Artifacts);
         Self {
-            artifacts: artifacts.map(ImportedArtifact::of).collect(),
+            artifacts: match mode {
+                ImportMode::Artifacts => ImportedArtifact::all_of(contents),
+                ImportMode::Blobs => Vec::new(),
+            },
             files: sizes.len(),
             bytes: sizes.values().sum(),
             reused_files: contents.reused.len(),
@@ -91,8 +97,13 @@ impl ImportReport {
 }
 
 impl ImportedArtifact {
-    /// Summarises an artifact of a bundle. The size counts only the files that the bundle contains.
-    pub fn of(artifact: &ArtifactRecord) -> Self {
+    /// Summarises the artifacts of a bundle. A size counts only the files that the bundle contains.
+    pub fn all_of(contents: &BundleContents) -> Vec<Self> {
+        let new_versions = ReusedBlob::new_versions(&contents.reused, &contents.artifacts);
+        contents.artifacts.iter().map(|artifact| Self::of(artifact, &new_versions)).collect()
+    }
+
+    pub(super) fn of(artifact: &ArtifactRecord, new_versions: &BTreeSet<String>) -> Self {
         let bundled_files = || artifact.files.iter().filter(|file| file.blob.is_some());
         // The folder of plain files only repeats their name.
         let has_plain_files = artifact.kind.family().plain_files().is_some();
@@ -103,6 +114,7 @@ impl ImportedArtifact {
             bytes: bundled_files().map(|file| file.size).sum(),
             omitted_files: artifact.files.len() - artifact.chosen_files().count(),
             attachments: artifact.signatures.len() + artifact.referrers.len(),
+            is_new: new_versions.contains(&artifact.name()),
             is_own: artifact.is_own,
             is_kept_by_default: false,
             index: if has_plain_files { None } else { artifact.index.clone() },

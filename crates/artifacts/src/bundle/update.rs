@@ -92,8 +92,9 @@ pub(super) fn skip_removed(
     let mut repeated_tags = BTreeSet::new();
     let moved_tags = moved_tags(ledger, digest, artifacts, &listings);
     artifacts.retain_mut(|(site, record)| {
-        let lacks_file =
-            blobs_of(record).any(|hex| omitted_blobs.contains(hex) && !sources.contains_key(hex));
+        let lacks_file = record
+            .omissible_blobs()
+            .any(|hex| omitted_blobs.contains(hex) && !sources.contains_key(hex));
         if lacks_file && skips_missing {
             skipped_versions.insert(record.name());
             return false;
@@ -105,7 +106,7 @@ pub(super) fn skip_removed(
         let has_successor = tagged_versions.any(|version| *version != record.version);
         let id = repository.version(record.version.as_str());
         let item = ledger.item(&id);
-        let is_only_listed = blobs_of(record).all(|hex| omitted_blobs.contains(hex))
+        let is_only_listed = record.omissible_blobs().all(|hex| omitted_blobs.contains(hex))
             && record.locks.iter().all(|lock| earlier_listing.locks.contains(lock));
         let is_missing = item.is_none() || lacks_file;
         let is_held = item.is_some_and(Item::is_held);
@@ -225,7 +226,8 @@ fn adds_only_known_versions(
     let mut added_versions = artifacts
         .iter()
         .filter(|(_, record)| {
-            blobs_of(record).next().is_some() && !listings.contains_key(record.name().as_str())
+            record.omissible_blobs().next().is_some()
+                && !listings.contains_key(record.name().as_str())
         })
         .peekable();
     added_versions.peek().is_some()
@@ -270,12 +272,6 @@ fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &Artifac
     let default_tag = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);
     tags.all(|tag| Some(tag) != default_tag && ledger.tag(repository, tag).next().is_none())
-}
-
-/// Returns the hex digests of a record's blobs. Skips manifests and empty files, because an incremental bundle always includes them.
-fn blobs_of(record: &ArtifactRecord) -> impl Iterator<Item = &String> {
-    let files = record.files.iter().filter(|file| file.size > 0 && file.media_type.is_none());
-    files.filter_map(|file| file.blob.as_ref())
 }
 
 fn is_held_by(item: Option<&Item>, lock: &str) -> bool {

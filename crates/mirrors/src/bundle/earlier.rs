@@ -46,6 +46,23 @@ pub struct ReusedBlob {
     pub files: Vec<EarlierFile>,
 }
 
+impl ReusedBlob {
+    /// Names the versions among `artifacts` to which an incremental bundle with the `reused` blobs adds a file.
+    pub fn new_versions(reused: &[Self], artifacts: &[ArtifactRecord]) -> BTreeSet<String> {
+        if reused.is_empty() {
+            return BTreeSet::new();
+        }
+        let earlier_files = reused.iter().flat_map(|reused| &reused.files);
+        let earlier: BTreeSet<_> = earlier_files.map(|it| (&it.artifact, &it.blob)).collect();
+        let new_name = |artifact: &ArtifactRecord| {
+            let name = artifact.name();
+            let is_new = artifact.omissible_blobs().any(|blob| !earlier.contains(&(&name, blob)));
+            is_new.then_some(name)
+        };
+        artifacts.iter().filter_map(new_name).collect()
+    }
+}
+
 /// The document in which an incremental bundle lists the files that it reuses from earlier bundles.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

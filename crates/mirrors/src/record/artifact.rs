@@ -255,6 +255,12 @@ impl ArtifactRecord {
         self.files.iter().filter(|file| !file.is_omitted)
     }
 
+    /// Returns the hex digests of the blobs in a bundle, without manifests and empty files, which even an update always includes.
+    pub fn omissible_blobs(&self) -> impl Iterator<Item = &String> {
+        let files = self.files.iter().filter(|file| file.size > 0 && file.media_type.is_none());
+        files.filter_map(|file| file.blob.as_ref())
+    }
+
     /// Whether all clients of a route with this scope may see the version on its package's page. See [`Self::page_scopes`].
     pub fn is_listed_in(&self, scope: &str) -> bool {
         self.page_scopes.contains("") || self.page_scopes.contains(scope)

@@ -37,11 +37,8 @@ impl BundleListing {
             } else if let Some(contents) = reader.take_contents() {
                 self.reused_totals =
                     (contents.reused.len(), contents.reused.iter().map(|file| file.blob.len).sum());
-                self.artifacts = contents
-                    .artifacts
-                    .iter()
-                    .map(|artifact| json!(ImportedArtifact::of(artifact)))
-                    .collect();
+                self.artifacts =
+                    ImportedArtifact::all_of(&contents).iter().map(|it| json!(it)).collect();
                 self.reader = None;
             }
         }
@@ -68,5 +65,6 @@ pub(super) fn format_artifact_line(artifact: &Value) -> String {
         );
     }
     notes.extend((artifact["complete"] == false).then(|| "incomplete".to_owned()));
+    notes.extend((artifact["new"] == true).then(|| "new".to_owned()));
     escape_controls(&format!("{name}@{revision} ({})", notes.join(", ")))
 }

@@ -160,3 +160,20 @@ fn a_package_of_another_kind_is_not_called_damaged() {
         assert!(error.contains("other kinds") && !error.contains("damaged"), "{error}");
     }
 }
+
+#[test]
+fn an_update_marks_its_new_versions() {
+    let site = Site::start("");
+    let publish = |version| site.run(&["import", &save(&site, tarball("@acme/ui", version, b""))]);
+    let marked = |words: &[&str]| -> Vec<_> {
+        let printed = site.run(words).unwrap();
+        let lines = printed.lines().filter(|line| line.ends_with(", new)"));
+        lines.map(|line| line.split(' ').next().unwrap().to_owned()).collect()
+    };
+    publish("1.0.0").unwrap();
+    assert_eq!(marked(&["export", "--kept", "-o", "base"]), [""; 0]);
+    publish("2.0.0").unwrap();
+    for words in [&["export", "--kept", "--since", "base", "-o", "next"][..], &["import", "next"]] {
+        assert_eq!(marked(words), ["npm:@acme/ui@2.0.0"]);
+    }
+}
