@@ -37,7 +37,7 @@ pub enum ClientError {
         source: std::io::Error,
     },
     /// The connection broke.
-    #[error("the connection to {authority} broke")]
+    #[error("the connection to {authority} broke{}", scheme_advice(authority, source))]
     Broken {
         /// The node's host and port.
         authority: String,
@@ -115,4 +115,13 @@ pub enum ClientError {
         /// Why the response is not valid.
         reason: &'static str,
     },
+}
+
+/// A listener with TLS answers plain HTTP with an alert, which does not parse.
+fn scheme_advice(authority: &str, error: &hyper::Error) -> String {
+    if error.is_parse() {
+        format!(", as its answer is no HTTP; if it has TLS, write https://{authority}")
+    } else {
+        String::new()
+    }
 }

@@ -72,6 +72,8 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given() {
     assert!(put.status.success(), "{}", text(&put));
     let got = run(dir.path(), &["get", "a.txt", "--url", &url, "--ca-file", &cert]);
     assert_eq!(text(&got), "hello");
+    let got = run(dir.path(), &["get", "a.txt", "--url", &node.data.to_string()]);
+    assert!(text(&got).contains(&format!("write {url}")), "{}", text(&got));
     // The system does not know it.
     let got = run(dir.path(), &["get", "a.txt", "--url", &url]);
     assert!(!got.status.success() && text(&got).contains("--ca-file"), "{}", text(&got));
