@@ -75,7 +75,10 @@ impl fmt::Display for ClientSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Variables(variables) => {
-                let pairs = variables.iter().map(|(name, value)| format!("{name}={value}"));
+                let pairs = variables.iter().map(|(name, value)| {
+                    let quote = if value.contains(' ') { "\"" } else { "" };
+                    format!("{name}={quote}{value}{quote}")
+                });
                 f.write_str(&pairs.collect::<Vec<_>>().join(" "))
             }
             Self::File(LoginFile { key, extension, .. }) => {

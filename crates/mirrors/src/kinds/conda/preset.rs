@@ -93,9 +93,15 @@ impl Preset for Conda {
             ClientSetting::Variables(names.map(|name| (name, url.to_owned())).into())
         };
         ClientSetup {
-            address: vec![aliases(url)],
-            login: vec![aliases(&token.in_url(url))],
-            ca_variables: &["CONDA_SSL_VERIFY", "MAMBA_SSL_VERIFY"],
+            address: vec![
+                aliases(url),
+                ClientSetting::Manual(format!("in pixi.toml: channels = [\"{url}/CHANNEL\"]")),
+            ],
+            login: vec![
+                aliases(&token.in_url(url)),
+                ClientSetting::Manual(format!("pixi auth login {url} --token \"$TOKEN\"")),
+            ],
+            ca_variables: &["CONDA_SSL_VERIFY", "MAMBA_SSL_VERIFY", "SSL_CERT_FILE"],
         }
     }
 

@@ -9,7 +9,7 @@ use super::paths::{DOWNLOAD_PREFIX, file_name, index_path, is_valid_name, parse_
 use super::rules::IndexRules;
 use super::select::select;
 use super::table::{add_template, scan_releases, search_checksum, search_link};
-use crate::client_setup::{ClientSetup, ClientToken};
+use crate::client_setup::{ClientSetting, ClientSetup, ClientToken};
 use crate::document::Rewrite;
 use crate::document::parse_bounded;
 use crate::path::percent_decode;
@@ -99,13 +99,21 @@ impl Preset for Crates {
         Family::Package(&Self)
     }
 
-    fn client_setup(&self, url: &str, _token: ClientToken<'_>) -> ClientSetup {
+    fn client_setup(&self, url: &str, token: ClientToken<'_>) -> ClientSetup {
         let address = format!(
             "at the top of .cargo/config.toml: source = {{ crates-io.replace-with = \"straightway\", straightway.registry = \"sparse+{url}/\" }}"
         );
-        let login =
-            "cargo sends none with this setting, so list its machines in allow_clients".to_owned();
-        ClientSetup::manual(address, login)
+        // cargo takes the token of the registry that has the source's URL, and sends it without adding a scheme.
+        let login = vec![
+            ("CARGO_REGISTRIES_STRAIGHTWAY_INDEX", format!("sparse+{url}/")),
+            ("CARGO_REGISTRIES_STRAIGHTWAY_CREDENTIAL_PROVIDER", "cargo:token".to_owned()),
+            ("CARGO_REGISTRIES_STRAIGHTWAY_TOKEN", format!("Bearer {}", token.text())),
+        ];
+        ClientSetup {
+            address: vec![ClientSetting::Manual(address)],
+            login: vec![ClientSetting::Variables(login)],
+            ca_variables: &["CARGO_HTTP_CAINFO"],
+        }
     }
 
     fn version_keys(&self, version: &str) -> Vec<String> {

@@ -163,6 +163,8 @@ impl Preset for Npm {
             }),
             ClientSetting::variable("pnpm_config__auth", pnpm_login.to_string()),
             ClientSetting::variable("NPM_MIRROR_TOKEN", token.text()),
+            // Bun does not read that file, and would send `BUN_CONFIG_TOKEN` to any `--registry`.
+            ClientSetting::variable("BUN_CONFIG_REGISTRY", token.in_url(&format!("{url}/"))),
             // Yarn's variables for a login hold for all registries, so they would send the token to others.
             ClientSetting::Manual(format!(
                 "for Yarn 2 and later, in ~/.yarnrc.yml: npmRegistries: {{ \"{url}\": {{ npmAlwaysAuth: true, npmAuthToken: \"${{NPM_MIRROR_TOKEN:-}}\" }} }}"
