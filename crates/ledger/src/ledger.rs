@@ -231,6 +231,20 @@ impl Ledger {
         self.content().versions(repository)
     }
 
+    /// The versions of a repository that sort from `first` through `last`, as text.
+    pub fn versions_between<'a>(
+        &'a self,
+        repository: &RepositoryId,
+        first: &str,
+        last: &str,
+    ) -> impl Iterator<Item = (&'a ItemId, &'a Item)> + use<'a> {
+        let last = repository.version(last);
+        self.content()
+            .items
+            .range(repository.version(first)..)
+            .take_while(move |(id, _)| **id <= last)
+    }
+
     /// The branches and tags of a repository.
     pub fn tags<'a>(&'a self, repository: &'a RepositoryId) -> impl Iterator<Item = &'a Text> {
         self.content()

@@ -1,6 +1,6 @@
 //! [`RecordSource`]: the interface through which the proxy queries artifact records. The artifacts crate implements it.
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -138,11 +138,52 @@ pub struct RepositoryRecords {
     pub generation: u64,
     /// The recorded versions, at all mirrors.
     pub versions: Vec<StoredRecord>,
+    /// The positions in `versions`, sorted by version. `ls` and health look up each of thousands of nightly builds.
+    by_version: OnceLock<Vec<usize>>,
+    /// The positions of each file's record and of the file in it, sorted by the file's name.
+    by_file_name: OnceLock<Vec<(usize, usize)>>,
 }
 
 impl RepositoryRecords {
+    /// Takes the recorded `versions` at all mirrors.
+    pub fn new(generation: u64, versions: Vec<StoredRecord>) -> Self {
+        Self { generation, versions, ..Self::default() }
+    }
+
     /// The records of the mirror whose keys begin with `root`.
     pub fn for_root<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a StoredRecord> {
         self.versions.iter().filter(move |record| record.root == root)
     }
+
+    /// Those of [`Self::for_root`] that describe `version`, one for each package index.
+    pub fn of_version(&self, root: &str, version: &str) -> Vec<&StoredRecord> {
+        let version_at = |position: usize| self.versions[position].artifact.version.as_str();
+        let positions = find_sorted(&self.by_version, 0..self.versions.len(), version_at, version);
+        positions.map(|position| &self.versions[position]).filter(|it| it.root == root).collect()
+    }
+
+    /// Those of [`Self::for_root`] that have a file of this name.
+    pub(crate) fn with_file(&self, root: &str, name: &str) -> Vec<&StoredRecord> {
+        let files_at = |position: usize| &self.versions[position].artifact.files;
+        let all = (0..self.versions.len())
+            .flat_map(|position| (0..files_at(position).len()).map(move |file| (position, file)));
+        let name_at = |(position, file): (usize, usize)| files_at(position)[file].name.as_str();
+        let found = find_sorted(&self.by_file_name, all, name_at, name);
+        found.map(|(position, _)| &self.versions[position]).filter(|it| it.root == root).collect()
+    }
+}
+/// Returns those of `entries` whose key is `wanted`, in their order. The first call sorts them into `index`.
+fn find_sorted<'a, T: Copy>(
+    index: &'a OnceLock<Vec<T>>,
+    entries: impl Iterator<Item = T>,
+    key_of: impl Fn(T) -> &'a str,
+    wanted: &str,
+) -> impl Iterator<Item = T> {
+    let sorted = index.get_or_init(|| {
+        let mut sorted: Vec<_> = entries.collect();
+        sorted.sort_by_key(|entry| key_of(*entry));
+        sorted
+    });
+    let start = sorted.partition_point(|entry| key_of(*entry) < wanted);
+    sorted[start..].iter().copied().take_while(move |entry| key_of(*entry) == wanted)
 }

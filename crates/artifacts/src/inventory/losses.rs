@@ -36,9 +36,18 @@ pub(super) async fn add_lost(
         search.keys.entry(key.url()).or_default().push(key);
     }
     let mut positions = positions_by_version(versions);
+    let mut has_placeholder = versions.iter().any(|artifact| artifact.revision.is_none());
     for keep in &repository.keeps {
-        if !positions.contains_key(&keep.version) && search.add_version(keep, versions) {
-            positions = positions_by_version(versions);
+        if !positions.contains_key(&keep.version)
+            && let Some(artifact) = search.lost_version(keep)
+        {
+            // The new entry replaces the placeholder for layers without a manifest, which has no revision.
+            if std::mem::take(&mut has_placeholder) {
+                versions.retain(|artifact| artifact.revision.is_some());
+                positions = positions_by_version(versions);
+            }
+            positions.insert(keep.version.clone(), [versions.len()].into());
+            versions.push(artifact);
         }
         for pointer in keep.pointers(repository.preset) {
             let count = versions.len();
@@ -82,12 +91,12 @@ impl LossSearch<'_> {
             || !self.keys_of(path).is_empty()
     }
 
-    /// Adds an entry for a `keep` that has none. Returns whether it did.
-    fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) -> bool {
-        // Add no entry if all kept paths are stored. A complete version may have no entry of its own, for example one platform of a
+    /// Makes an entry for a `keep` that has none.
+    fn lost_version(&self, keep: &RepositoryKeep) -> Option<Artifact> {
+        // Make no entry if all kept paths are stored. A complete version may have no entry of its own, for example one platform of a
         // multi-platform image.
         if keep.stored_paths().all(|path| self.is_stored(path)) {
-            return false;
+            return None;
         }
         let mut artifact = self.repository.empty_artifact(Some(keep.version.clone()));
         if self.is_image {
@@ -95,10 +104,7 @@ impl LossSearch<'_> {
         } else {
             artifact.name.repository.clone_from(&keep.typed_name);
         }
-        // The new entry replaces the placeholder for layers without a manifest, which has no revision.
-        versions.retain(|artifact| artifact.revision.is_some());
-        versions.push(artifact);
-        true
+        Some(artifact)
     }
 
     /// Restores the branch or tag `pointer` on the version that was kept under it (`keep`), if no entry of `versions` has it. Does not

@@ -92,10 +92,8 @@ impl RecordCache {
 }
 
 fn parse(items: &[RepositoryItems], generation: u64) -> Arc<RepositoryRecords> {
-    Arc::new(RepositoryRecords {
-        generation,
-        versions: items.iter().flat_map(RepositoryItems::records).collect(),
-    })
+    let versions = items.iter().flat_map(RepositoryItems::records).collect();
+    Arc::new(RepositoryRecords::new(generation, versions))
 }
 
 fn weight(StoredRecord { artifact, .. }: &StoredRecord) -> usize {

@@ -252,10 +252,7 @@ impl<'a> ItemTrial<'a> {
         if self.open_names.is_none() {
             let records = self.load_records(route).await.unwrap_or_default();
             let mut names = HashSet::new();
-            for record in &records.versions {
-                if !self.is_described_by(record) {
-                    continue;
-                }
+            for record in self.records_of_item(&records) {
                 for file in &record.artifact.files {
                     tokio::task::consume_budget().await;
                     if file.readers.needed_no_login() {
@@ -282,9 +279,9 @@ impl<'a> ItemTrial<'a> {
         self.view.records.get(&name).await
     }
 
-    fn is_described_by(&self, record: &StoredRecord) -> bool {
-        let ItemId::Version(repository, version) = self.id else { return false };
-        *record.artifact.version == **version && *record.root == *repository.mirror.root
+    fn records_of_item<'r>(&self, records: &'r RepositoryRecords) -> Vec<&'r StoredRecord> {
+        let ItemId::Version(repository, version) = self.id else { return Vec::new() };
+        records.of_version(&repository.mirror.root, version)
     }
 
     /// Whether a login has a proof for another spelling of `file`, which stands in for a lost one.
@@ -326,11 +323,8 @@ impl<'a> ItemTrial<'a> {
         let Some(kind) = route.preset() else { return Ok(()) };
         let records = self.load_records(&route).await.unwrap_or_default();
         let tags: Vec<_> = self.view.ledger.read().tags_at(self.id).cloned().collect();
-        for record in &records.versions {
+        for record in self.records_of_item(&records) {
             let artifact = &record.artifact;
-            if !self.is_described_by(record) {
-                continue;
-            }
             if !kind.family().is_package() {
                 self.try_unkept_files(&route, record).await?;
             }

@@ -7,7 +7,7 @@ use straightway_mirrors::ArtifactName;
 
 use super::messages::{HoldSummary, ReplicaShortage};
 use super::names::{is_same_repository, matches_artifact};
-use super::views::{end_ms, hold_summary, keep_name, versions_of};
+use super::views::{end_ms, hold_summary, items_of, keep_name, versions_of};
 use crate::ledger::{DAMAGED_LEDGER, SiteLedger};
 use crate::stored::{Artifact, ArtifactFile, KeptResponse, KeptVersion};
 
@@ -162,8 +162,7 @@ impl KeptVersions {
         let paths = spellings
             .filter_map(|spelling| self.path_items.get(&spelling.to_ascii_lowercase()))
             .flatten();
-        let is_this_version = |id: &ItemId| matches!(id, ItemId::Version(_, version) if artifact.has_version(Some(version)));
-        let versions = versions_of(ledger, &artifact.name).filter(|(id, _)| is_this_version(id));
+        let versions = items_of(ledger, artifact).into_iter();
         let with_item = |id: &'a ItemId| Some((id, ledger.item(id)?));
         let named = versions.chain(paths.filter_map(with_item)).filter(|(_, item)| {
             artifact_name(item).is_some_and(|name| matches_artifact(&name, artifact))

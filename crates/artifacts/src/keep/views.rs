@@ -5,11 +5,13 @@ use std::ops::Bound;
 use straightway_ledger::{
     File, Hold, HoldEnd, HoldOwner, Item, ItemId, Ledger, MirrorId, RepositoryId, Text,
 };
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{StoredRecord, TagTarget};
+use straightway_mirrors::{ArtifactName, Family};
 
 use super::messages::{HoldSummary, KeepSummary};
 use crate::ledger::ItemSelection;
+use crate::stored::Artifact;
+use crate::stored::artifact::MIN_COMMIT_DIGITS;
 
 /// The name and files of one kept version or group of paths. They are copied out of the ledger, so that using them needs no lock.
 #[derive(Debug)]
@@ -122,24 +124,49 @@ pub(crate) fn versions_of<'a>(
     ledger: &'a Ledger,
     name: &'a ArtifactName,
 ) -> impl Iterator<Item = (&'a ItemId, &'a Item)> {
+    let versions = repositories_spelled_as(ledger, name).flat_map(move |start_id| {
+        let exact_name = (!name.is_beginning).then(|| start_id.name.clone());
+        let is_in_range = move |id: &ItemId| {
+            exact_name.is_none()
+                || id.repository().map(|repository| &repository.name) == exact_name.as_ref()
+        };
+        ledger.versions_from(start_id).take_while(move |(id, _)| is_in_range(id))
+    });
+    versions.filter(|(id, _)| id.repository().is_some_and(|it| name.selects(&it.name)))
+}
+
+/// Looks up the ledger's versions that `artifact` [has](Artifact::has_version), at every mirror of its type.
+pub(super) fn items_of<'a>(
+    ledger: &'a Ledger,
+    artifact: &Artifact,
+) -> BTreeMap<&'a ItemId, &'a Item> {
+    let mut items = BTreeMap::new();
+    for repository in repositories_spelled_as(ledger, &artifact.name) {
+        for version in artifact.revision.iter().chain(&artifact.pointers) {
+            // Only a commit may be abbreviated, and its abbreviations sort just before it.
+            let first = match artifact.name.kind.family() {
+                Family::Hub => version.get(..MIN_COMMIT_DIGITS).unwrap_or(version),
+                Family::Image | Family::Package(_) => version,
+            };
+            items.extend(ledger.versions_between(&repository, first, version));
+        }
+    }
+    items.retain(|id, _| matches!(id, ItemId::Version(_, it) if artifact.has_version(Some(it))));
+    items
+}
+
+/// The IDs of the repository `name` in its short and its long spelling, at every mirror of its type.
+fn repositories_spelled_as<'a>(
+    ledger: &'a Ledger,
+    name: &'a ArtifactName,
+) -> impl Iterator<Item = RepositoryId> {
     mirrors_of(ledger, name).flat_map(move |mirror| {
         let long_name = name
             .kind
             .long_name(&name.repository)
             .filter(|long_name| !long_name.starts_with(&name.repository));
         let spellings = [name.repository.clone()].into_iter().chain(long_name);
-        let versions = spellings.flat_map(move |spelling| {
-            let start_id = RepositoryId::new(mirror.clone(), &spelling);
-            let exact_name = (!name.is_beginning).then(|| start_id.name.clone());
-            let is_in_range = move |id: &ItemId| {
-                exact_name.is_none()
-                    || id.repository().map(|repository| &repository.name) == exact_name.as_ref()
-            };
-            ledger.versions_from(start_id).take_while(move |(id, _)| is_in_range(id))
-        });
-        versions.filter(|(id, _)| {
-            id.repository().is_some_and(|repository| name.selects(&repository.name))
-        })
+        spellings.map(move |spelling| RepositoryId::new(mirror.clone(), &spelling))
     })
 }
 

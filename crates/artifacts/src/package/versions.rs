@@ -59,8 +59,10 @@ pub(crate) async fn list_versions(
         own_records.map(|record| (&record.artifact.version, &record.artifact)).collect();
     let default_tag = repository.preset.family().recorded_tag();
     let targets = repository.records.iter().filter_map(|record| record.tags.get(default_tag?));
-    let default_version =
-        targets.clone().max_by_key(|target| target.since_ms).map(|it| &it.version);
+    let mut targets: Vec<_> = targets.collect();
+    targets.sort_by_key(|target| target.since_ms);
+    let default_version = targets.last().map(|target| &target.version);
+    let tagged_ms: HashMap<_, _> = targets.iter().map(|it| (&it.version, it.since_ms)).collect();
     // What is stored under the tag's own paths is no further version, and must go when the tagged one is removed.
     let mut tag_keys = Vec::new();
     if let Some(tag) = default_tag {
@@ -87,8 +89,7 @@ pub(crate) async fn list_versions(
                 continue;
             }
         }
-        let own_targets = targets.clone().filter(|target| target.version == version);
-        artifact.tagged_ms = own_targets.map(|target| target.since_ms).max();
+        artifact.tagged_ms = tagged_ms.get(&version).copied();
         if default_version == Some(&version) {
             artifact.pointers.extend(default_tag.map(str::to_owned));
             artifact.keys.append(&mut tag_keys);

@@ -111,6 +111,21 @@ pub(crate) fn delivery(delivery: Delivery) -> Bytes {
     pack(layout, &bodies, base.iter().flat_map(EarlierFile::all_of).collect())
 }
 
+/// A backup with `count` versions of the npm package, from 1.0.0 on.
+pub(crate) fn nightly_builds(count: u64) -> Bytes {
+    let name = Kind::Npm.repository();
+    let tarballs: Vec<_> = (0..count).map(u64::to_le_bytes).collect();
+    let mut layout = LayoutWriter::default();
+    for (number, tarball) in tarballs.iter().enumerate() {
+        let version = format!("1.0.{number}");
+        let paths = [format!("{name}-{version}.tgz")];
+        layout
+            .add_artifact(package_version(Kind::Npm, &version, &paths, tarball))
+            .expect("a version");
+    }
+    pack(layout, &tarballs.iter().map(|body| (sha256(body), &body[..])).collect(), BTreeSet::new())
+}
+
 fn own_package(release: Release, build: Build) -> ArtifactRecord {
     let file = release.file(build);
     let paths: Vec<_> = [file.path].into_iter().chain(release.twin_path()).collect();

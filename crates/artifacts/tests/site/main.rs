@@ -21,6 +21,7 @@ mod bundles;
 mod capitalizations;
 mod cluster;
 mod exports;
+mod growth;
 mod health;
 mod history;
 mod hub_lists;

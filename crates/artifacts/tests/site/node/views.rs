@@ -146,6 +146,21 @@ impl Node {
         Ok(rows.collect())
     }
 
+    /// Drops all responses behind the ledger's back.
+    pub(crate) async fn lose_responses(&self) {
+        self.disks
+            .purge(straightway_cache::Purge::Prefix("http".to_owned()))
+            .await
+            .expect("a purge");
+    }
+
+    /// The number of versions of `name` that `ls` shows as lost.
+    pub(crate) async fn count_lost(&self, name: &str) -> usize {
+        let name = name.parse().expect("a name");
+        let (found, _) = self.artifacts.finder.find(&name).await.expect("a list");
+        found.iter().filter(|artifact| artifact.lost_file_count() > 0).count()
+    }
+
     /// Whether a scan of the inventory, which begins with `pause`, ends in time and with the answers of all members.
     pub(crate) async fn scans_all(&self, pause: impl FnOnce() + Send + 'static) -> bool {
         let name = Repository::Model.name().parse().expect("a name");

@@ -83,10 +83,22 @@ impl<'a> RecordReader<'a> {
 
     /// The own versions that this route may serve.
     pub(crate) fn own_versions(&self) -> Vec<&StoredRecord> {
-        let mut versions = self.all();
-        let route = &self.reader.client_request.route;
-        versions.retain(|record| record.artifact.is_own && route.shows_own(&record.artifact));
+        self.records.for_root(&self.root).filter(|record| self.shows_own(record)).collect()
+    }
+
+    pub(crate) fn has_own_version(&self) -> bool {
+        self.records.for_root(&self.root).any(|record| self.shows_own(record))
+    }
+
+    /// Those of [`Self::own_versions`] that have a file of this name.
+    pub(crate) fn own_versions_with(&self, file_name: &str) -> Vec<&StoredRecord> {
+        let mut versions = self.records.with_file(&self.root, file_name);
+        versions.retain(|record| self.shows_own(record));
         versions
+    }
+
+    fn shows_own(&self, StoredRecord { artifact, .. }: &StoredRecord) -> bool {
+        artifact.is_own && self.reader.client_request.route.shows_own(artifact)
     }
 
     /// The own versions that this route may list. Routes to one service share their records, but may not share the files.
@@ -118,7 +130,7 @@ impl<'a> RecordReader<'a> {
 
     /// The record of a version, if the client may see it.
     pub(crate) async fn version(&self, version: &str) -> Option<&StoredRecord> {
-        let record = self.all().into_iter().find(|record| record.artifact.version == version)?;
+        let record = *self.records.of_version(&self.root, version).first()?;
         let table = self.table(&record.artifact).await?;
         // Check access with the largest files. A gated model lets all clients read its README, but hides the digests of the other files.
         let tries = if record.reason == RecordReason::Imported { table.largest.len() } else { 1 };
@@ -320,7 +332,7 @@ impl<'a> RecordReader<'a> {
     }
 
     pub(crate) fn has_version(&self, version: &str) -> bool {
-        self.records.for_root(&self.root).any(|record| record.artifact.version == version)
+        !self.records.of_version(&self.root, version).is_empty()
     }
 
     fn targets(&self, tag: &str) -> impl Iterator<Item = &TagTarget> {

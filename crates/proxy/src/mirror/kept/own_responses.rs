@@ -54,7 +54,7 @@ impl<'a> OwnResponder<'a> {
         records: Option<RecordReader<'a>>,
     ) -> Result<Option<RecordReader<'a>>, OriginError> {
         let records = records.ok_or(OriginError::OwnName)?;
-        if !records.own_versions().is_empty() {
+        if records.has_own_version() {
             return Ok(Some(records));
         }
         if records.all().iter().any(|record| record.artifact.is_own) {

@@ -89,8 +89,7 @@ impl RecordedPackage<'_> {
         // Spelling out the paths of thousands of nightly builds would slow down each download.
         let name = percent_decode_str(place.path.rsplit('/').next().unwrap_or_default())
             .decode_utf8_lossy();
-        let mut versions = records.own_versions();
-        versions.retain(|record| record.artifact.files.iter().any(|file| file.name == name));
+        let versions = records.own_versions_with(&name);
         let is_kept = versions.iter().any(|record| record.is_kept);
         let Some((record, file)) = records.file_at(versions, place) else {
             return Ok(None);
