@@ -1,5 +1,5 @@
 //! [`OwnMetadata`]: takes the metadata of an own wheel out of the stored file, so that installers can resolve without downloading it.
-use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, Cursor, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const MAX_CACHED_BYTES: usize = 32 << 20;
 /// Each reader takes a thread, and holds up to 16 MiB.
 const MAX_READERS: usize = 4;
 /// The directory and the metadata of most wheels take one read each.
-const READ_BYTES: usize = 256 << 10;
+const READ_BYTES: u64 = 256 << 10;
 
 /// A part of an archive that its reader needs, and where it goes.
 type RangeRequest = (Range<u64>, oneshot::Sender<Vec<u8>>);
@@ -37,6 +37,8 @@ struct StoredArchive {
     requests: mpsc::Sender<RangeRequest>,
     len: u64,
     offset: u64,
+    /// The last part that was read, after its offset. It outlasts seeks, because the parser seeks to each entry of the directory.
+    block: (u64, Vec<u8>),
 }
 
 impl Default for OwnMetadata {
@@ -56,11 +58,10 @@ impl OwnMetadata {
         let extract = async {
             let _permit = self.permits.acquire().await;
             let (requests, mut requested) = mpsc::channel(1);
-            let archive = StoredArchive { requests, len: file.size, offset: 0 };
+            let mut archive =
+                StoredArchive { requests, len: file.size, offset: 0, block: (0, Vec::new()) };
             let name = file.name.clone();
-            let reading = spawn_blocking(move || {
-                read_metadata(uploads, &name, &mut BufReader::with_capacity(READ_BYTES, archive))
-            });
+            let reading = spawn_blocking(move || read_metadata(uploads, &name, &mut archive));
             while let Some((range, reply)) = requested.recv().await {
                 reply.send(read_range(records, path, file, range).await?).ok()?;
             }
@@ -100,17 +101,23 @@ async fn read_range(
 
 impl Read for StoredArchive {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let range = self.offset..self.len.min(self.offset.saturating_add(buffer.len() as u64));
-        if range.is_empty() {
+        if self.offset >= self.len {
             return Ok(0);
         }
-        let (reply, replied) = oneshot::channel();
-        self.requests
-            .blocking_send((range.clone(), reply))
-            .map_err(|_| io::ErrorKind::BrokenPipe)?;
-        let bytes = replied.blocking_recv().map_err(|_| io::ErrorKind::BrokenPipe)?;
-        self.offset = range.end;
-        bytes.as_slice().read(buffer)
+        let (start, bytes) = &self.block;
+        if !(*start..start + bytes.len() as u64).contains(&self.offset) {
+            let start = self.offset - self.offset % READ_BYTES;
+            let (reply, replied) = oneshot::channel();
+            let request = (start..self.len.min(start + READ_BYTES), reply);
+            self.requests.blocking_send(request).map_err(|_| io::ErrorKind::BrokenPipe)?;
+            self.block = (start, replied.blocking_recv().map_err(|_| io::ErrorKind::BrokenPipe)?);
+        }
+        let (start, bytes) = &self.block;
+        let mut unread = Cursor::new(bytes);
+        unread.set_position(self.offset - start);
+        let len = unread.read(buffer)?;
+        self.offset += len as u64;
+        Ok(len)
     }
 }
 
@@ -123,5 +130,35 @@ impl Seek for StoredArchive {
         };
         self.offset = offset.ok_or(io::ErrorKind::InvalidInput)?;
         Ok(self.offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_that_seeks_to_each_entry_asks_for_each_block_once() {
+        let content: Vec<u8> = (0..=250).cycle().take(600_000).collect();
+        let (requests, mut requested) = mpsc::channel::<RangeRequest>(1);
+        let mut archive =
+            StoredArchive { requests, len: 600_000, offset: 0, block: (0, Vec::new()) };
+        let reading = std::thread::spawn(move || {
+            let mut bytes = vec![0; 600_000];
+            for (index, entry) in (0..).zip(bytes.chunks_mut(100)) {
+                archive.seek(SeekFrom::Start(index * 100)).expect("a seek");
+                archive.read_exact(entry).expect("an entry");
+            }
+            bytes
+        });
+        let mut count = 0;
+        while let Some((range, reply)) = requested.blocking_recv() {
+            let [start, end] =
+                [range.start, range.end].map(|it| usize::try_from(it).expect("small"));
+            reply.send(content[start..end].to_vec()).expect("a reader");
+            count += 1;
+        }
+        assert!(reading.join().expect("no panic") == content);
+        assert_eq!(count, 3);
     }
 }
