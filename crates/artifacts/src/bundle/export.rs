@@ -99,8 +99,7 @@ impl ExportBuilder {
                 source.checksum = checksum;
             }
         }
-        let has_labels = artifact.records.iter().any(|record| !record.labels.is_empty());
-        if has_labels || !artifact.pointers.is_empty() || !artifact.fallback_for.is_empty() {
+        if !artifact.pointers.is_empty() || !artifact.fallback_for.is_empty() {
             self.tagged_versions.insert(artifact.versioned_name().to_string().to_ascii_lowercase());
         }
         self.layout.append(part)?;

@@ -23,9 +23,6 @@ pub(crate) struct UpdatePlan {
     pub(super) skipped_versions: BTreeSet<String>,
     /// The tags that an earlier bundle had at the same version, which this site has.
     repeated_tags: BTreeSet<(RepositoryId, String)>,
-    /// The tags that an earlier version of an own package has got since the earlier bundles, after that version's name. If the other site
-    /// has removed their last version, no label tells that.
-    pub(crate) moved_tags: BTreeSet<(String, String)>,
 }
 
 impl UpdatePlan {
@@ -90,7 +87,6 @@ pub(super) fn skip_removed(
     let mut skipped_versions = BTreeSet::new();
     let mut preconditions = Vec::new();
     let mut repeated_tags = BTreeSet::new();
-    let moved_tags = moved_tags(ledger, digest, artifacts, &listings);
     artifacts.retain_mut(|(site, record)| {
         let lacks_file = record
             .omissible_blobs()
@@ -165,27 +161,7 @@ pub(super) fn skip_removed(
     for (_, record) in &*artifacts {
         skipped_versions.remove(&record.name());
     }
-    UpdatePlan { preconditions, skipped_versions, repeated_tags, moved_tags }
-}
-
-/// See [`UpdatePlan::moved_tags`]. An update that is imported again moves none, and neither does one from a release without labels.
-fn moved_tags(
-    ledger: &Ledger,
-    digest: &str,
-    artifacts: &[RecordWithMirror],
-    listings: &BTreeMap<&str, EarlierListing<'_>>,
-) -> BTreeSet<(String, String)> {
-    let mut moved_tags = BTreeSet::new();
-    for (site, record) in artifacts.iter().filter(|(_, record)| !record.labels.is_empty()) {
-        let Some(listing) = listings.get(record.name().as_str()) else { continue };
-        let item = ledger.item(&repository_of(site, record).version(record.version.as_str()));
-        let mut holds = item.into_iter().flat_map(Item::holds);
-        if !holds.any(|hold| hold.owner == HoldOwner::Bundle(digest.into())) {
-            let tags = record.tags.iter().filter(|tag| !listing.tags.contains(tag));
-            moved_tags.extend(tags.map(|tag| (record.name(), tag.clone())));
-        }
-    }
-    moved_tags
+    UpdatePlan { preconditions, skipped_versions, repeated_tags }
 }
 
 /// Whether `tag` is gone, or leads to another version than `version`, which the operator has chosen with the command `tag`.

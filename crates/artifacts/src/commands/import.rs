@@ -266,7 +266,7 @@ impl Importer {
             room.map_err(|error| error.prefixed_with("the bundle could not be kept"))?;
         }
         Box::pin(bundle.check()).await?;
-        let label_changes = settle_labels(&self.ledger, &mut bundle, false);
+        let label_changes = settle_labels(&self.ledger, &mut bundle, false).await;
         let mut report = settle(&mut bundle, request.purpose.moves_tags());
         if request.mode == ImportMode::Artifacts {
             let mut additions = LedgerAdditions::default();
@@ -392,10 +392,8 @@ impl Importer {
         }
         let store_files = async {
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
-            let assigns_tags = request.purpose == ImportPurpose::Upload
-                && bundle.artifacts.iter().any(|(_, record)| record.has_labels())
-                && self.ledger.require(Some(ReleaseFeature::Labels)).await.is_ok();
-            let label_changes = settle_labels(&self.ledger, &mut bundle, assigns_tags);
+            let is_upload = request.purpose == ImportPurpose::Upload;
+            let label_changes = settle_labels(&self.ledger, &mut bundle, is_upload).await;
             let report = settle(&mut bundle, !lacks_room && request.purpose.moves_tags());
             let resolved_paths = resolve(
                 keep.map(|_| &*self.access.files),

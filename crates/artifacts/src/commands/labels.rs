@@ -1,19 +1,18 @@
-//! Changes the [labels](PackageLabels) of own packages: by an import, or as a client or the command `tag` asks.
+//! Changes the [labels](PackageLabels) of own packages: by an import or a removal, or as a client or the command `tag` asks.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Action, Command, HistoryItem, HistoryNote, Item, LedgerError, Precondition, Removal,
+    Action, Command, HistoryItem, HistoryNote, Item, ItemId, LedgerError, Precondition, Removal,
     RepositoryId, TagChange, TagChanges, Text, VersionVector,
 };
 use straightway_mirrors::record::{
     ArtifactRecord, LabelChange, LabelEdit, LabelError, PackageLabels, RecordReason,
 };
-use straightway_proxy::Route;
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::{Route, Routes};
 
-use super::own::ImportRights;
 use super::records::LedgerAdditions;
 use crate::bundle::{OpenBundle, repository_of};
 use crate::error::KeepError;
@@ -37,6 +36,13 @@ pub(super) struct LabelChanges {
     as_of: VersionVector,
 }
 
+/// The tags of own packages that a removal moves to earlier versions, or ends.
+pub(super) struct TagHandover {
+    /// The packages, with their labels before the removal.
+    packages: Vec<(RepositoryId, PackageLabels)>,
+    pub(super) changes: LabelChanges,
+}
+
 /// The own versions of a package, as the ledger has them.
 #[derive(Default)]
 struct Published {
@@ -49,11 +55,10 @@ impl LabelEditor {
         Self { ledger: keeps.ledger.clone() }
     }
 
-    /// Makes `edit` to the own package `name` at each mirror in `routes`. `rights` must allow the files of the versions that it changes.
-    /// Returns the tags that it has moved or removed.
+    /// Makes `edit` to the own package `name` at each mirror in `routes`. Returns the tags that it has moved or removed.
     ///
     /// # Errors
-    /// [`KeepError::NotFound`] for an unknown version or tag, [`KeepError::Invalid`] or [`KeepError::Forbidden`] for an edit that is not
+    /// [`KeepError::NotFound`] for an unknown version or tag, [`KeepError::Invalid`] for an edit that is not
     /// allowed, [`KeepError::Conflict`] during an upgrade, or an error from the cache or cluster.
     ///
     /// # Cancel safety
@@ -61,16 +66,16 @@ impl LabelEditor {
     #[inline(never)]
     pub fn edit<'a>(
         &'a self,
-        (routes, name): (&'a [Arc<Route>], &'a str),
+        routes: &'a [Arc<Route>],
+        name: &'a str,
         edit: &'a LabelEdit,
-        rights: ImportRights<'a>,
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<TagChanges, KeepError>> {
         Box::pin(async move {
             self.ledger.require_current().await?;
             self.ledger.require(Some(ReleaseFeature::Labels)).await?;
             for _ in 0..MAX_ATTEMPTS {
-                let (additions, changes) = self.plan(routes, name, edit, rights)?;
+                let (additions, changes) = self.plan(routes, name, edit)?;
                 if additions.entries.is_empty() {
                     return Ok(TagChanges::default());
                 }
@@ -92,67 +97,116 @@ impl LabelEditor {
         routes: &[Arc<Route>],
         name: &str,
         edit: &LabelEdit,
-        rights: ImportRights<'_>,
     ) -> Result<(LedgerAdditions, LabelChanges), KeepError> {
         let mut additions = LedgerAdditions::default();
         let mut changes = LabelChanges::since(&self.ledger);
         for route in routes {
             let Some(mirror) = mirror_of(route) else { continue };
             let repository = RepositoryId::new(mirror, name);
-            let Published { versions, labels: before } =
-                Published::read(&self.ledger, &repository, |record| route.shows_own(record));
-            let mut labels = before.clone();
+            let published = Published::read(&self.ledger, &repository, |it| route.shows_own(it));
+            let mut labels = published.labels.clone();
             labels.edit(edit, now_ms()).map_err(|error| match error {
                 LabelError::Invalid(_) => KeepError::Invalid(format!("{repository} {error}")),
                 _ => KeepError::NotFound(format!("{repository} {error}")),
             })?;
-            let (mut records, preconditions): (Vec<_>, Vec<_>) = versions
-                .into_iter()
-                .filter(|(record, _)| labels.differs_at(&before, &record.version))
-                .unzip();
-            labels.write_to(&mut records);
-            for record in records {
-                rights.check_paths(route, &record)?;
-                // The ledger keeps the stronger reason of the import.
-                additions.add_record(&self.ledger.read(), route, record, RecordReason::Kept);
-            }
-            additions.preconditions.extend(preconditions);
-            changes.add(&repository, labels.changes_since(&before));
+            changes.add(&repository, labels.changes_since(&published.labels));
+            published.relabel(&labels, (&self.ledger, route), &mut additions);
         }
         Ok((additions, changes))
     }
 }
 
-/// Decides where the tags of the own packages in `bundle` lead after its import, and leaves each version only those. `assigns_tags` says that
+/// Decides where the tags of the own packages in `bundle` lead after its import, and leaves each version only those. `is_upload` says that
 /// a client has just asked for them.
-pub(super) fn settle_labels(
+pub(super) async fn settle_labels(
     ledger: &SiteLedger,
     bundle: &mut OpenBundle<'_>,
-    assigns_tags: bool,
+    is_upload: bool,
 ) -> LabelChanges {
-    let mut changes = LabelChanges::since(ledger);
     let mut by_package = BTreeMap::<_, Vec<_>>::new();
     for (site, record) in bundle.artifacts.iter_mut().filter(|(_, record)| record.has_labels()) {
         by_package.entry(repository_of(site, record)).or_default().push(record);
     }
+    let gives_orders = !by_package.is_empty() && has_labels_everywhere(ledger).await;
+    let mut changes = LabelChanges::since(ledger);
     for (repository, records) in by_package {
         let before = Published::read(ledger, &repository, |_| true).labels;
         let mut labels = before.clone();
-        labels.import(records.iter().map(|record| &**record));
-        for record in &records {
-            for tag in &record.tags {
-                if assigns_tags {
-                    labels.assign(tag, &record.version, now_ms());
-                } else if bundle.update.moved_tags.contains(&(record.name(), tag.clone())) {
-                    // This site's time of day could outrank the other site's next change.
-                    labels.move_tag(tag, &record.version, 0);
+        let mut incoming: Vec<_> = records.iter().map(|record| &**record).collect();
+        labels.import(&incoming);
+        // A deprecation was meant for the bytes that an update replaces.
+        let replaced = incoming.iter().filter(|it| bundle.report.replaced.contains(&it.name()));
+        let messages = replaced
+            .map(|it| (it.version.clone(), it.labels.deprecation().unwrap_or_default().to_owned()));
+        drop(labels.edit(&LabelEdit::Deprecate(messages.collect()), 0));
+        incoming.retain(|record| record.is_local && gives_orders);
+        if is_upload {
+            for ArtifactRecord { version, tags, .. } in incoming {
+                for tag in tags {
+                    labels.assign(tag, version, now_ms());
                 }
             }
+        } else {
+            labels.advance_tags(&before, &incoming, now_ms());
         }
         labels.write_to(records);
         changes.add(&repository, labels.changes_since(&before));
     }
     changes
+}
+
+async fn has_labels_everywhere(ledger: &SiteLedger) -> bool {
+    ledger.require(Some(ReleaseFeature::Labels)).await.is_ok()
+}
+
+impl TagHandover {
+    /// Works out where the tags of own packages lead once `removed` are gone.
+    pub(super) fn plan(ledger: &SiteLedger, removed: &[ItemId]) -> Self {
+        let mut by_package = BTreeMap::<_, Vec<_>>::new();
+        for id in removed {
+            if let ItemId::Version(repository, version) = id
+                && repository.mirror.preset().is_some_and(|preset| preset.family().has_labels())
+            {
+                by_package.entry(repository).or_default().push(version);
+            }
+        }
+        let mut handover = Self { packages: Vec::new(), changes: LabelChanges::since(ledger) };
+        for (repository, versions) in by_package {
+            let before = Published::read(ledger, repository, |_| true).labels;
+            let mut labels = before.clone();
+            for version in versions {
+                labels.remove_version(version);
+            }
+            let changes = labels.changes_since(&before);
+            if !changes.is_empty() && !labels.is_empty() {
+                handover.changes.add(repository, changes);
+                handover.packages.push((repository.clone(), before));
+            }
+        }
+        handover
+    }
+
+    /// Call this after the removal. It changes nothing for this site's clients, so it does no harm if it fails.
+    pub(super) async fn note_for_other_sites(&self, ledger: &Arc<SiteLedger>, routes: &Routes) {
+        if self.packages.is_empty() || !has_labels_everywhere(ledger).await {
+            return;
+        }
+        let mut additions = LedgerAdditions::default();
+        for (repository, before) in &self.packages {
+            let is_mirror =
+                |route: &&Arc<Route>| mirror_of(route).as_ref() == Some(&repository.mirror);
+            let Some(route) = routes.iter().find(is_mirror) else { continue };
+            let published = Published::read(ledger, repository, |_| true);
+            let mut labels = published.labels.clone();
+            labels.hand_over(before);
+            published.relabel(&labels, (ledger, route), &mut additions);
+        }
+        let stamp = Requester::default().stamp(now_ms());
+        let action = Action::Commit(None, additions.into_command());
+        if let Err(error) = ledger.commit(stamp, action).await {
+            tracing::warn!(%error, "other sites may leave a tag on the removed version; tag another one there");
+        }
+    }
 }
 
 impl Published {
@@ -183,6 +237,26 @@ impl Published {
             published.versions.push((record, precondition));
         }
         published
+    }
+
+    /// Adds the records of the versions to which `labels` give other ones.
+    fn relabel(
+        self,
+        labels: &PackageLabels,
+        (ledger, route): (&SiteLedger, &Arc<Route>),
+        additions: &mut LedgerAdditions,
+    ) {
+        let (mut records, preconditions): (Vec<_>, Vec<_>) = self
+            .versions
+            .into_iter()
+            .filter(|(record, _)| labels.differs_at(&self.labels, &record.version))
+            .unzip();
+        labels.write_to(&mut records);
+        for record in records {
+            // The ledger keeps the stronger reason of the import.
+            additions.add_record(&ledger.read(), route, record, RecordReason::Kept);
+        }
+        additions.preconditions.extend(preconditions);
     }
 }
 

@@ -37,11 +37,7 @@ pub enum ImportRights<'a> {
 
 impl ImportRights<'_> {
     /// Fails unless the caller may write all files of `record` at `route`.
-    pub(super) fn check_paths(
-        self,
-        route: &Route,
-        record: &ArtifactRecord,
-    ) -> Result<(), KeepError> {
+    fn check_paths(self, route: &Route, record: &ArtifactRecord) -> Result<(), KeepError> {
         let Self::OwnNames(may_write) = self else { return Ok(()) };
         let mut paths =
             record.files.iter().map(|file| route.settings.path.clone() + &record.path_of(file));

@@ -16,6 +16,7 @@ use straightway_proxy::clock::now_ms;
 
 use super::cache_purge::CachePurger;
 use super::kept_names::KeptNames;
+use super::labels::TagHandover;
 use super::records::LedgerAdditions;
 use crate::error::KeepError;
 use crate::inventory::RemovalPlan;
@@ -117,7 +118,9 @@ impl Remover {
                 return Err(unclear_tag_error(name, &plan.candidates, is_tag_lost));
             }
             let removed_tags = removed_tags(&ledger.read(), name, &removal.items);
-            let kept_names = KeptNames::from_removal(&ledger.read(), name, &removal);
+            let handover = TagHandover::plan(ledger, &removal.items);
+            let mut kept_names = KeptNames::from_removal(&ledger.read(), name, &removal);
+            kept_names.tags.merge(handover.changes.moved_tags());
             if name.is_beginning {
                 // One of them may get an own version before the commit.
                 removal.repositories.clear();
@@ -157,9 +160,12 @@ impl Remover {
                     .await?;
             } else if has_ledger || has_items {
                 self.hand_over_signatures(name, &removal.items).await?;
-                let stamp = requester.stamp(now_ms()).with_note(note_of(Some(name), &plan));
+                let label_changes = handover.changes.note().label_changes;
+                let note = HistoryNote { label_changes, ..note_of(Some(name), &plan) };
+                let stamp = requester.stamp(now_ms()).with_note(note);
                 let effects =
                     ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
+                handover.note_for_other_sites(ledger, &self.proxy.routes()).await;
                 is_leased = effects.has_withheld;
                 purged_count += plan
                     .blobs

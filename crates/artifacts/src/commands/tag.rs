@@ -10,7 +10,6 @@ use straightway_mirrors::{ArtifactName, HubRequest};
 use straightway_proxy::clock::now_ms;
 
 use super::labels::LabelEditor;
-use super::own::ImportRights;
 use super::records::{LedgerAdditions, paths_of};
 use crate::error::KeepError;
 use crate::keep::{Keeps, hold_for_tag, resolve};
@@ -169,8 +168,7 @@ impl Tagger {
         };
         let routes: Vec<_> = artifacts.iter().map(|artifact| artifact.route.clone()).collect();
         let edit = LabelEdit::SetTag { tag: tag.to_owned(), version };
-        let package = (&*routes, &*name.repository);
-        let tags = self.labels.edit(package, &edit, ImportRights::All, requester).await?;
+        let tags = self.labels.edit(&routes, &name.repository, &edit, requester).await?;
         let ledger = self.ledger.read();
         let kept_until_ms =
             match ledger.item(&id).into_iter().flat_map(Item::holds).map(|it| it.end).max() {

@@ -30,8 +30,11 @@ pub struct VersionLabels {
 )]
 #[serde(default)]
 pub(super) struct TagLabel {
-    /// 0 if the tag came with a tarball, or from a release without labels.
+    /// 0 if the tag is from a release without labels.
     pub(super) order: u64,
+    /// How often a removal or a restore has passed the tag on since it got its order.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(super) handovers: u32,
     #[serde(rename = "removed", skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_removed: bool,
 }
@@ -41,6 +44,17 @@ pub(super) struct Deprecation {
     pub(super) order: u64,
     /// Empty once the deprecation is lifted.
     pub(super) message: String,
+}
+
+impl TagLabel {
+    pub(super) fn at(order: u64) -> Self {
+        Self { order, ..Self::default() }
+    }
+
+    /// The label that follows this one, and no change that was made later.
+    pub(super) fn handed_over(self, is_removed: bool) -> Self {
+        Self { order: self.order, handovers: self.handovers.saturating_add(1), is_removed }
+    }
 }
 
 impl VersionLabels {
@@ -72,4 +86,9 @@ impl VersionLabels {
                 *order <= MAX_STATED_ORDER && message.len() <= MAX_MESSAGE_BYTES
             })
     }
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }

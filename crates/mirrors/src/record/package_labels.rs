@@ -79,11 +79,12 @@ impl PackageLabels {
 
     /// Adds the labels of a version, and the `tags` that it has had without a label.
     pub fn add<'a>(&mut self, record: &ArtifactRecord, tags: impl IntoIterator<Item = &'a str>) {
-        let labels = self.0.entry(record.version.clone()).or_default();
-        labels.merge(&record.labels);
-        for tag in tags {
-            labels.tags.entry(tag.to_owned()).or_default();
-        }
+        self.add_labels(&record.version, &record.labels, tags);
+    }
+
+    /// Whether the package has no version.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Maps each tag to the version that it leads to.
@@ -112,35 +113,85 @@ impl PackageLabels {
         }
     }
 
-    /// Adds the versions of an import. A tag that comes without an order, as that of a tarball does, moves only to a higher version that
-    /// has never had it.
-    pub fn import<'a>(&mut self, records: impl IntoIterator<Item = &'a ArtifactRecord>) {
-        let mut new_tags = Vec::new();
-        for record in records {
-            let known = self.0.get(&record.version);
-            let is_new = |tag: &&String| known.is_none_or(|known| !known.tags.contains_key(*tag));
-            new_tags.extend(record.tags.iter().filter(is_new).map(|tag| (tag, &record.version)));
-            self.add(record, record.tags.iter().map(String::as_str));
+    /// Adds the versions of a bundle. A tag that none of them has now stays where it is, unless the bundle says that it was removed. A version
+    /// that is restored takes back the tags that its removal has [handed over](Self::hand_over).
+    pub fn import(&mut self, records: &[&ArtifactRecord]) {
+        let carried: BTreeSet<_> = records.iter().flat_map(|record| &record.tags).collect();
+        let mut restored = Vec::new();
+        for &record in records {
+            if !self.0.contains_key(&record.version) && !record.is_local {
+                restored.push(record);
+            }
+            let mut labels = record.labels.clone();
+            labels.tags.retain(|tag, label| label.is_removed || carried.contains(tag));
+            self.add_labels(&record.version, &labels, record.tags.iter().map(String::as_str));
         }
         let last_labels = self.last_labels();
-        let mut overtaking = Vec::new();
-        for (tag, version) in new_tags {
-            let Some((last, holder)) = last_labels.get(tag.as_str()) else { continue };
-            let has_order = self.0[version].tags[tag].order > 0;
-            let is_higher = Version::parse(version).ok() > Version::parse(holder).ok();
-            if !has_order && last.order > 0 && (last.is_removed || is_higher) {
-                overtaking.push((tag, version, last.order + 1));
+        let mut returning = Vec::new();
+        for ArtifactRecord { version, tags, .. } in restored {
+            for (tag, (last, holder)) in
+                tags.iter().filter_map(|it| last_labels.get_key_value(&**it))
+            {
+                let was_last = self.0[version].tags[*tag].order == last.order
+                    && (last.order > 0 || last.is_removed || is_higher(version, holder));
+                if was_last && last.handovers > 0 && holder != version {
+                    returning.push(((*tag).to_owned(), version, last.handed_over(false)));
+                }
             }
         }
-        for (tag, version, order) in overtaking {
-            self.set_label(tag, version, TagLabel { order, is_removed: false });
+        for (tag, version, label) in returning {
+            self.set_label(&tag, version, label);
         }
     }
 
-    /// Points `tag` at `version`, unless it leads there already. The label gets at least the order `time_ms`.
-    pub fn move_tag(&mut self, tag: &str, version: &str, time_ms: u64) {
-        if self.tags().get(tag) != Some(&version) {
-            self.assign(tag, version, time_ms);
+    /// Gives orders to the tags of the `tarballs` that were published since `before`, at `time_ms`. Such a tag is only derived from the
+    /// version's number, so it moves only to a higher version that has never had it. Any other one ranks above the lower versions.
+    pub fn advance_tags(&mut self, before: &Self, tarballs: &[&ArtifactRecord], time_ms: u64) {
+        let holders = before.tags();
+        let published: BTreeSet<_> = tarballs.iter().map(|record| &record.version).collect();
+        let mut versions = Vec::from_iter(&mut self.0);
+        versions.sort_by_cached_key(|(version, _)| Version::parse(version).ok());
+        let mut new_orders = BTreeMap::new();
+        let mut lower_orders = BTreeMap::<&str, u64>::new();
+        for (version, labels) in versions {
+            for (tag, label) in &mut labels.tags {
+                let lower_order = lower_orders.entry(tag).or_default();
+                let is_new = before.0.get(version).is_none_or(|it| !it.tags.contains_key(tag));
+                if !is_new || !published.contains(version) {
+                    *lower_order = label.order.max(*lower_order);
+                } else if holders.get(&**tag).is_none_or(|holder| is_higher(version, holder)) {
+                    let order =
+                        new_orders.entry(tag).or_insert_with(|| before.next_order(tag, time_ms));
+                    *label = TagLabel::at(*order);
+                } else {
+                    *label = TagLabel::at(*lower_order);
+                }
+            }
+        }
+    }
+
+    /// Drops the labels of `version`, as its removal does.
+    pub fn remove_version(&mut self, version: &str) {
+        self.0.remove(version);
+    }
+
+    /// Notes where the tags of the versions that were removed since `before` lead now, for the sites that still have those versions.
+    pub fn hand_over(&mut self, before: &Self) {
+        let Some(highest) = self.0.keys().max_by_key(|it| Version::parse(it).ok()) else { return };
+        let last_labels = self.last_labels();
+        let mut handovers = Vec::new();
+        for (tag, (lost, version)) in before.last_labels() {
+            let no_heir = (TagLabel { is_removed: true, ..TagLabel::default() }, highest.as_str());
+            let (label, heir) = last_labels.get(tag).copied().unwrap_or(no_heir);
+            let is_outdated = (label.order, label.handovers) <= (lost.order, lost.handovers);
+            let is_marked = lost.is_removed && last_labels.get(tag).is_some_and(|it| it.0 == lost);
+            if !self.0.contains_key(version) && is_outdated && !is_marked {
+                let is_removed = lost.is_removed || label.is_removed;
+                handovers.push((tag, heir.to_owned(), lost.handed_over(is_removed)));
+            }
+        }
+        for (tag, heir, label) in handovers {
+            self.set_label(tag, &heir, label);
         }
     }
 
@@ -152,7 +203,9 @@ impl PackageLabels {
         match edit {
             LabelEdit::SetTag { tag, version } => {
                 self.check_new_tag(tag, version)?;
-                self.move_tag(tag, version, time_ms);
+                if self.tags().get(&**tag) != Some(&&**version) {
+                    self.assign(tag, version, time_ms);
+                }
             }
             LabelEdit::RemoveTag(tag) => self.remove_tag(tag, time_ms)?,
             LabelEdit::Deprecate(messages) => self.deprecate(messages, time_ms)?,
@@ -163,7 +216,7 @@ impl PackageLabels {
     /// Points `tag` at `version` by a new label, so that no label from before `time_ms` can take it away.
     pub fn assign(&mut self, tag: &str, version: &str, time_ms: u64) {
         let order = self.next_order(tag, time_ms);
-        self.set_label(tag, version, TagLabel { order, is_removed: false });
+        self.set_label(tag, version, TagLabel::at(order));
     }
 
     /// Lists what clients see differently than with the labels `before`.
@@ -186,6 +239,19 @@ impl PackageLabels {
     /// Whether `version` has other labels than `before`.
     pub fn differs_at(&self, before: &Self, version: &str) -> bool {
         self.0.get(version) != before.0.get(version)
+    }
+
+    fn add_labels<'a>(
+        &mut self,
+        version: &str,
+        labels: &VersionLabels,
+        tags: impl IntoIterator<Item = &'a str>,
+    ) {
+        let known = self.0.entry(version.to_owned()).or_default();
+        known.merge(labels);
+        for tag in tags {
+            known.tags.entry(tag.to_owned()).or_default();
+        }
     }
 
     /// The label that holds for each tag, with its version.
@@ -221,8 +287,9 @@ impl PackageLabels {
         }
         let labels = self.0.get(version).ok_or_else(|| no_version(version))?;
         let others = self.tags().into_iter().filter(|(other, it)| *other != tag && *it == version);
+        let given_count = labels.tags.values().filter(|label| label.handovers == 0).count();
         if others.count() >= MAX_CURRENT_TAGS
-            || labels.tags.len() >= MAX_TAG_LABELS && !labels.tags.contains_key(tag)
+            || given_count >= MAX_TAG_LABELS && !labels.tags.contains_key(tag)
         {
             return Err(LabelError::Invalid(
                 "can give one version 64 tags at a time, and 1,024 in all; remove some, or tag another version",
@@ -241,7 +308,7 @@ impl PackageLabels {
         if !self.tags().contains_key(tag) {
             return Err(LabelError::NoTag(tag.chars().take(MAX_TAG_BYTES).collect()));
         }
-        let removal = TagLabel { order: self.next_order(tag, time_ms), is_removed: true };
+        let removal = TagLabel { is_removed: true, ..TagLabel::at(self.next_order(tag, time_ms)) };
         for label in self.0.values_mut().filter_map(|labels| labels.tags.get_mut(tag)) {
             *label = removal;
         }
@@ -269,6 +336,10 @@ impl PackageLabels {
         }
         Ok(())
     }
+}
+
+fn is_higher(version: &str, other: &str) -> bool {
+    Version::parse(version).ok() > Version::parse(other).ok()
 }
 
 fn no_version(version: &str) -> LabelError {

@@ -19,7 +19,7 @@ fn set(tag: &str, version: &str) -> LabelEdit {
 
 fn imported(records: &[ArtifactRecord]) -> PackageLabels {
     let mut labels = PackageLabels::default();
-    labels.import(records);
+    labels.import(&Vec::from_iter(records));
     labels
 }
 
@@ -30,13 +30,57 @@ fn exported(labels: &PackageLabels, numbers: &[&str]) -> Vec<ArtifactRecord> {
 }
 
 #[test]
-fn a_tag_without_an_order_moves_only_to_a_new_and_higher_version() {
+fn the_tag_of_a_tarball_moves_only_to_a_new_and_higher_version() {
     let mut labels = imported(&["10.0.0", "2.0.0", "9.0.0"].map(|it| version(it, &["latest"])));
     assert_eq!(labels.tags()["latest"], "10.0.0");
     labels.edit(&set("latest", "2.0.0"), 5).unwrap();
+    labels.import(&[&version("11.0.0", &["latest"])]);
+    assert_eq!(labels.tags()["latest"], "2.0.0", "an old backup has no say");
     for (number, expected) in [("10.0.0", "2.0.0"), ("1.0.0", "2.0.0"), ("3.0.0", "3.0.0")] {
-        labels.import(&[version(number, &["latest"])]);
+        let before = labels.clone();
+        let tarball = ArtifactRecord { is_local: true, ..version(number, &["latest"]) };
+        labels.import(&[&tarball]);
+        labels.advance_tags(&before, &[&tarball], 1);
         assert_eq!(labels.tags()["latest"], expected, "after {number}");
+    }
+}
+
+#[test]
+fn a_bundle_moves_no_tag_to_a_version_that_has_lost_it() {
+    let mut labels = imported(&[version("1.0.0", &["latest"]), version("2.0.0", &[])]);
+    let mut other_site = imported(&exported(&labels, &["1.0.0"]));
+    for number in ["2.0.0", "1.0.0"] {
+        labels.edit(&set("latest", number), 5).unwrap();
+    }
+    other_site.import(&[&exported(&labels, &["2.0.0"])[0]]);
+    assert_eq!(other_site.tags()["latest"], "1.0.0");
+}
+
+#[test]
+fn other_sites_follow_a_removal_and_its_restore() {
+    let numbers = ["1.0.0", "2.0.0", "3.0.0"];
+    for has_orders in [false, true] {
+        let mut labels = imported(&numbers.map(|it| version(it, &["latest"])));
+        labels.import(&[&version("3.0.0", &["next"])]);
+        if has_orders {
+            labels.assign("latest", "3.0.0", 5);
+            labels.assign("next", "3.0.0", 5);
+        }
+        let backup = exported(&labels, &numbers);
+        let mut other_site = imported(&backup);
+        for left in [2, 1] {
+            let before = labels.clone();
+            labels.remove_version(numbers[left]);
+            labels.hand_over(&before);
+            other_site.import(&Vec::from_iter(&exported(&labels, &numbers[..left])));
+            other_site.import(&Vec::from_iter(&backup));
+            assert_eq!(other_site.tags(), [("latest", numbers[left - 1])].into());
+        }
+        labels.import(&Vec::from_iter(&backup));
+        other_site.import(&Vec::from_iter(&exported(&labels, &numbers)));
+        for site in [&labels, &other_site] {
+            assert_eq!(site.tags(), [("latest", "3.0.0"), ("next", "3.0.0")].into());
+        }
     }
 }
 
@@ -86,7 +130,7 @@ proptest! {
         }
         let mut other_site = PackageLabels::default();
         for bundle in order.into_iter().filter_map(|index| bundles.get(index)) {
-            other_site.import(bundle);
+            other_site.import(&Vec::from_iter(bundle));
         }
         prop_assert_eq!(other_site.changes_since(&labels), []);
     }

@@ -3,7 +3,6 @@ use std::error::Error;
 
 use serde_json::json;
 use straightway_artifacts::Requester;
-use straightway_artifacts::commands::ImportRights;
 use straightway_mirrors::record::LabelEdit;
 use straightway_proxy::transfer::BundleOperator;
 
@@ -42,10 +41,7 @@ impl Node {
         let route = self.proxy.routes.load().choose(NODE_HOST, "/npm/").ok().flatten().cloned();
         let routes = Vec::from_iter(route);
         let edit = LabelEdit::RemoveTag(tag.to_owned());
-        self.artifacts
-            .labels
-            .edit((&routes, name), &edit, ImportRights::All, &Requester::default())
-            .await?;
+        self.artifacts.labels.edit(&routes, name, &edit, &Requester::default()).await?;
         Ok(())
     }
 

@@ -83,6 +83,7 @@ fn publishers_and_admins_change_labels_and_the_history_tells() {
     for (login, status) in [("", 401), ("reader", 403), ("narrow", 403)] {
         assert_eq!(retag(&site, login, "latest", "1.1.0"), status);
         assert_eq!(retag(&site, login, "next", ""), status);
+        assert_eq!(["1.0.0", "9.0.0"].map(|it| retag(&site, login, "latest", it)), [status; 2]);
         assert_eq!(deprecate(&site, login, "1.0.0", "no"), status);
     }
     for (tag, version, status) in
@@ -191,8 +192,13 @@ fn labels_travel_in_updates_and_an_old_backup_undoes_none() {
     assert!(lab.run(&["history"]).unwrap().contains("untagged"));
 
     // The lab keeps a version that the other site has removed, but its tag goes back there too.
-    site.run(&["rm", "npm:@acme/ui@3.0.0"]).unwrap();
-    let third = export(&site, "third.tar", Some(&second));
+    let printed = site.run(&["rm", "npm:@acme/ui@3.0.0"]).unwrap();
+    assert!(
+        printed.contains("moved the tag latest of npm:@acme/ui from 3.0.0 to 1.0.0"),
+        "{printed}"
+    );
+    assert!(site.run(&["history", "-n", "2"]).unwrap().contains("1.0.0 (latest, from 3.0.0)"));
+    let third = export(&site, "third.tar", None);
     lab.run(&["import", &third]).unwrap();
     assert_eq!(
         [tags(&site), tags(&lab)],
@@ -209,4 +215,18 @@ fn labels_travel_in_updates_and_an_old_backup_undoes_none() {
     publish(&site, "1.0.1", "latest");
     lab.run(&["import", &export(&site, "fifth.tar", Some(&fourth))]).unwrap();
     assert_eq!(tags(&lab)["latest"], "1.0.1");
+}
+
+#[test]
+fn a_replaced_version_loses_its_deprecation_at_the_other_site_too() {
+    let [site, lab] = [TOKENS; 2].map(Site::start);
+    publish(&site, "1.0.0", "latest");
+    assert_eq!(deprecate(&site, "writer", "1.0.0", "broken"), 200);
+    let first = export(&site, "first.tar", None);
+    lab.run(&["import", &first]).unwrap();
+    site.run(&["rm", "npm:@acme/ui@1.0.0"]).unwrap();
+    let right = document("@acme/ui", "1.0.0", "latest", b"right");
+    assert_eq!(send(&site, &format!("PUT {PAGE}"), "writer", &[], &right).status, 200);
+    lab.run(&["import", &export(&site, "second.tar", Some(&first))]).unwrap();
+    assert_eq!(deprecation(&lab, "1.0.0"), Value::Null);
 }

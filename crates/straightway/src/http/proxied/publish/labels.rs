@@ -4,7 +4,6 @@ use std::sync::Arc;
 use http::StatusCode;
 use http::request::Parts;
 use http_body_util::{BodyExt as _, Limited};
-use straightway_artifacts::commands::ImportRights;
 use straightway_mirrors::record::LabelEdit;
 use straightway_proxy::Route;
 
@@ -43,12 +42,12 @@ pub(super) async fn edit(
     edit: LabelEdit,
 ) -> Result<(), Problem> {
     let node = exchange.node().clone();
-    let headers = parts.headers.clone();
-    let requester = requester(&node, &headers, exchange.client_ip());
+    // The answer would tell which versions the package has, also if the edit changes nothing.
+    let files_path = format!("{}{name}/-/", route.settings.path);
+    authorize(&node, &parts.headers, GuardedAction::Write(&files_path))?;
+    let requester = requester(&node, &parts.headers, exchange.client_ip());
     let editing = async move {
-        let may_write = |path: &str| authorize(&node, &headers, GuardedAction::Write(path)).is_ok();
-        let rights = ImportRights::OwnNames(&may_write);
-        node.artifacts.labels.edit((&[route], &name), &edit, rights, &requester).await.map(drop)
+        node.artifacts.labels.edit(&[route], &name, &edit, &requester).await.map(drop)
     };
     Ok(on_transfer_thread(editing).await??)
 }

@@ -57,7 +57,7 @@ impl UploadRights {
         if matches!(self.pass_on, Some(Ok(()))) { Ok(()) } else { self.publish.clone() }
     }
 
-    /// Fails if the client may change no package. The change itself checks the paths of its versions.
+    /// Fails if the client may change no package. The change itself checks the path of its package.
     pub(super) fn check_edit(&self) -> Result<(), Problem> {
         self.publish.clone()
     }
