@@ -142,6 +142,7 @@ fn no_spelling_of_a_reserved_name_reaches_the_service() {
         ("/huggingface/api/repos/create", r#"{"organization": "Org", "name": "\u0041cme"}"#),
         ("/huggingface/api/repos/move", r#"{"fromRepo": "a/b", "toRepo": "org/acme"}"#),
         ("/huggingface/api/repos/delete", "organization=org&name=acme"),
+        ("/npm/-/npm/v1/tokens", r#"{"packages": ["a", "@acme/a"]}"#),
         ("/npm/-/team/a/b/package", r#"{"package": "@acme/a"}"#),
     ] {
         let post = |body: &str| {
@@ -152,6 +153,11 @@ fn no_spelling_of_a_reserved_name_reaches_the_service() {
         assert_eq!((post(body), service.lines().len()), (403, asked_before), "{path}");
         assert_eq!(post(r#"{"organization": "org", "name": "other"}"#), 200, "{path}");
     }
+    let asked_before = service.lines().len();
+    let card = br#"{"content": "---\nlicense: mit\n---\nLoad `org/acme`.", "repoType": "model"}"#;
+    let check =
+        site.node.client().request("POST", "/huggingface/api/validate-yaml", &[], Some(card));
+    assert_eq!((check.unwrap().status, service.lines().len()), (200, asked_before));
     assert_eq!(site.get("/npm/public").status, 200);
     let asked = service.lines().concat().to_lowercase();
     assert!(asked.contains("public") && !asked.contains("cme"), "{asked}");

@@ -92,6 +92,12 @@ impl Preset for HuggingFace {
         super::writes::has_names_in_body(path).then_some(super::writes::names_in)
     }
 
+    fn stand_in(&self, path: &str, _url: &str) -> Option<http::Response<String>> {
+        // The hub checks a card again when it is committed.
+        (path == "api/validate-yaml")
+            .then(|| crate::preset::no_store_response("application/json", "{}".to_owned()))
+    }
+
     fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         super::access::candidate_repositories(&location.path)
     }

@@ -1,4 +1,6 @@
 //! Determines which Hugging Face repository a write request modifies.
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 /// The repository endpoints that modify branches, tags or access rights. Other `POST` requests are read-only or only prepare an upload.
@@ -34,10 +36,13 @@ fn prefixes(kind: &str, name: &[&str]) -> [String; 2] {
     [format!("api/{kind}/{name}"), files_prefix]
 }
 
-/// Whether a write to `path` creates, moves, copies, deletes or collects a repository that its body names.
+/// Whether a write to `path` creates, moves, copies, deletes or collects a repository that its body names, or checks a model's card.
 pub(super) fn has_names_in_body(path: &str) -> bool {
     let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-    matches!(segments[..], ["api", "repos" | "collections", ..] | ["api", .., "duplicate"])
+    matches!(
+        segments[..],
+        ["api", "repos" | "collections" | "validate-yaml", ..] | ["api", .., "duplicate"]
+    )
 }
 
 /// The repositories that the body of [such a write](has_names_in_body) may mean. Not all bodies tell whether that is a model.
@@ -47,6 +52,13 @@ pub(super) fn names_in(body: &Value) -> Vec<String> {
         (_, name) => name.map(str::to_owned),
     };
     let fields = [&body["fromRepo"], &body["toRepo"], &body["repository"], &body["item"]["id"]];
-    let names = fields.into_iter().filter_map(Value::as_str).map(str::to_owned).chain(created);
+    let card = body["content"].as_str().unwrap_or_default();
+    let words = card.split(|it: char| !it.is_ascii_alphanumeric() && !"/._-".contains(it));
+    let in_card: BTreeSet<_> = words
+        .flat_map(|word| word.split('/').zip(word.split('/').skip(1)))
+        .map(|(owner, name)| format!("{owner}/{}", name.trim_end_matches('.')))
+        .collect();
+    let names = fields.into_iter().filter_map(Value::as_str).map(str::to_owned);
+    let names = names.chain(created).chain(in_card);
     names.flat_map(|name| [format!("datasets/{name}"), name]).collect()
 }

@@ -198,12 +198,14 @@ impl Preset for Npm {
     }
 
     fn names_in_body(&self, path: &str) -> Option<BodyNames> {
-        // `npm access grant` and `npm hook add`.
+        // `npm access grant`, `npm hook add` and `npm token create`.
         let has_name = path.starts_with("-/team/") && path.ends_with("/package")
-            || path.starts_with("-/npm/v1/hooks/");
+            || path.starts_with("-/npm/v1/hooks/")
+            || path == "-/npm/v1/tokens";
         has_name.then_some(|body| {
-            let names = ["package", "name"].into_iter().filter_map(|field| body[field].as_str());
-            names.map(str::to_owned).collect()
+            let listed = body["packages"].as_array().into_iter().flatten();
+            let names = listed.chain([&body["package"], &body["name"]]);
+            names.filter_map(|name| Some(name.as_str()?.to_owned())).collect()
         })
     }
 

@@ -18,8 +18,8 @@ use crate::request::ProxyRequest;
 use crate::upstream::RequestBody;
 
 /// Maximum length of a body that is searched for own names, as it is sent and unpacked.
-const MAX_SEARCHED_BYTES: usize = 64 << 10;
-const UNREADABLE_MESSAGE: &str = "this mirror has own names, which the service must not get, so this request must be JSON of at most 64 KiB";
+const MAX_SEARCHED_BYTES: usize = 256 << 10;
+const UNREADABLE_MESSAGE: &str = "this mirror has own names, which the service must not get, so this request must be JSON of at most 256 KiB";
 const UNKNOWN_MESSAGE: &str = "the node cannot tell whether this is an own name, because its ledger is behind or damaged; try again, or ask its operator to check its health";
 
 /// Request extension with the packages that the body of an upload names.
@@ -85,6 +85,7 @@ impl OwnNames {
                             "{name} is an own name, which the service must not get; publish it here with straightway import"
                         ));
                     }
+                    tokio::task::consume_budget().await;
                 }
             }
             Ok(to_request_body(sent))

@@ -12,7 +12,7 @@ use crate::error::ProxyError;
 use crate::mirror::entries::{MirrorResult, StepSource};
 use crate::mirror::kept::UNREADABLE_AUDIT_MESSAGE;
 use crate::mirror::kept::transfer::{BUNDLE_CALL_HEADER, handle_member_call};
-use crate::mirror::responses::{answer_without_origin, refuse};
+use crate::mirror::responses::{answer_without_origin, as_client, refuse, stand_in};
 use crate::mirror::service_calls::{ReadOnlyClient, is_query};
 use crate::request::ProxyRequest;
 use crate::route::Routes;
@@ -51,7 +51,10 @@ impl Forwarder<'_> {
         }
         body = match mirrors.own_names.check_names_in_body(request, body).await {
             Ok(body) => body,
-            Err(message) => return refuse(request, &message),
+            Err(message) => {
+                return stand_in(request, as_client(request, "").path)
+                    .map_or_else(|| refuse(request, &message), Ok);
+            }
         };
         if matches!(request.method, Method::GET | Method::HEAD)
             && let Some(message) =
