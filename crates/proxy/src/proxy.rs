@@ -362,7 +362,7 @@ impl Proxy {
     }
 
     /// Answers the `search` of `request` with the own packages whose page's path the client `may_read`, and with the service's results
-    /// if those come within seconds. Returns `None` if the client may read no own package, so that only the service can answer.
+    /// if it may read the search's path and those come within seconds. Returns `None` if only the service can answer.
     pub fn search<'a>(
         &'a self,
         request: &'a ProxyRequest,

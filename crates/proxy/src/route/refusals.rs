@@ -1,7 +1,8 @@
 //! Applies a mirror's [`NameRules`] to every repository that a request could refer to.
+use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Method, Uri};
-use straightway_mirrors::package::UploadReader;
+use straightway_mirrors::package::{PackageSearch, UploadReader};
 use straightway_mirrors::{Digest, Origin, PackageKind, Preset, StorageForm, UpstreamLocation};
 
 use super::aliases::normalize_host;
@@ -186,6 +187,14 @@ impl Route {
                 let uploads = preset.family().package().and_then(PackageKind::uploads);
                 uploads.is_some_and(UploadReader::takes_forms) || preset.subject(&place).is_some()
             })
+    }
+
+    /// Classifies a request that searches for packages.
+    pub fn search_in(&self, request: &Parts) -> Option<Box<dyn PackageSearch>> {
+        let query = request.uri.query()?;
+        let path = request.uri.path().strip_prefix(&self.settings.path)?;
+        let uploads = self.family()?.uploads()?;
+        if request.method == Method::GET { uploads.search_at(path, query) } else { None }
     }
 
     /// Returns every repository that the node or the service could take `target` to refer to.

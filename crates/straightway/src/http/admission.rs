@@ -100,6 +100,7 @@ pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Pr
             if is_login(node, parts)
                 || is_own_upload(node, parts)
                 || is_about_readable_tags(node, parts)
+                || is_own_search(node, parts)
                 || is_relayed_hub_read(node, parts) =>
         {
             return None;
@@ -145,6 +146,13 @@ fn is_own_upload(node: &NodeState, parts: &Parts) -> bool {
         && node.tokens.presented_name(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.has_own_names() && forms::takes_forms(&route))
+}
+
+/// Whether this is a search with one of this node's tokens at a mirror with own names. It finds only what the token may read.
+fn is_own_search(node: &NodeState, parts: &Parts) -> bool {
+    node.tokens.presented_name(&parts.headers).is_some()
+        && route_of(node, parts)
+            .is_some_and(|route| route.has_own_names() && route.search_in(parts).is_some())
 }
 
 /// Whether this is about the tags of a reserved package that the token may read. Their path does not begin with that of the package.

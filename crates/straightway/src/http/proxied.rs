@@ -118,7 +118,7 @@ pub(super) async fn handle(
     {
         Box::pin(require_stored(exchange, proxy, &route, &parts)).await?;
     }
-    if let Some(search) = search::classify(&route, &parts)
+    if let Some(search) = route.search_in(&parts)
         && let Some(page) =
             Box::pin(search::answer((exchange, proxy, &route), &parts, search)).await?
     {

@@ -12,5 +12,11 @@ pub trait PackageSearch: Send + Sync {
     fn query_for_rest(&self, own_count: usize) -> Option<String>;
 
     /// Makes the page from all `own_results` and the service's `answer` to [that query](Self::query_for_rest), if it has sent one.
-    fn page(&self, own_results: Vec<Value>, answer: &[u8]) -> Value;
+    /// Leaves out a stranger's package with an own name, which cannot be installed here.
+    fn page(
+        &self,
+        own_results: Vec<Value>,
+        answer: &[u8],
+        is_own_name: &dyn Fn(&str) -> bool,
+    ) -> Value;
 }

@@ -1,4 +1,5 @@
 //! Puts the own packages before the service's results of a search.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
@@ -31,8 +32,10 @@ pub(crate) async fn answer_search(
     let preset = client.preset()?;
     let reader = MirrorReader::at_origin(&mirrors.entries, client, None, &StepSource::Cache);
     let mut results = Vec::new();
-    let mut has_own_packages = false;
-    for repository in mirrors.entries.cache.record_source()?.own_names() {
+    let mut own_names = BTreeSet::new();
+    for repository in
+        mirrors.entries.cache.record_source().map(|it| it.own_names()).unwrap_or_default()
+    {
         let page = preset.family().package()?.page_of(&repository)?;
         let path = format!("{}{}", client.route.settings.path, page.path);
         let is_allowed = path.parse().is_ok_and(|it| client.route.refusal(&it, false).is_none());
@@ -40,26 +43,29 @@ pub(crate) async fn answer_search(
             continue;
         }
         let name = ArtifactName { kind: preset, repository, version: None, is_beginning: false };
-        let records = RecordReader::load_named(reader, name).await?;
+        let Some(records) = RecordReader::load_named(reader, name).await else { continue };
         let mut versions = records.listed_versions().await;
         versions.retain(|it| {
             client.route.denial(&it.artifact.repository, Some(&it.artifact.version)).is_none()
         });
-        has_own_packages |= !versions.is_empty();
+        own_names.extend(versions.first().map(|record| record.artifact.repository.clone()));
         results.extend(search.result_for(&versions));
         tokio::task::consume_budget().await;
     }
-    if !has_own_packages {
+    let may_ask_service = may_read(client.original.path_and_query.path());
+    if may_ask_service && own_names.is_empty() {
         return None;
     }
     let answer = match search.query_for_rest(results.len()) {
-        Some(query) => {
+        Some(query) if may_ask_service => {
             let asking = ask_service(mirrors, client, preset, &query);
             timeout(SILENT_ORIGIN_TIMEOUT, asking).await.ok().flatten()
         }
-        None => None,
+        _ => None,
     };
-    let mut page = Response::new(search.page(results, &answer.unwrap_or_default()).to_string());
+    let is_own_name = |name: &str| client.route.reserves(name) || own_names.contains(name);
+    let mut page =
+        Response::new(search.page(results, &answer.unwrap_or_default(), &is_own_name).to_string());
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "private, no-store")];
     page.headers_mut().extend(headers.map(|(name, text)| (name, HeaderValue::from_static(text))));
     Some(local_response(client, preset, page, Reason::OwnAnswer))

@@ -1,8 +1,8 @@
 //! A search for packages at a mirror that may have own ones.
 use std::sync::Arc;
 
+use http::Response;
 use http::request::Parts;
-use http::{Method, Response};
 use straightway_mirrors::package::PackageSearch;
 use straightway_proxy::{Proxy, Route};
 
@@ -13,17 +13,7 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 
-pub(super) fn classify(route: &Route, parts: &Parts) -> Option<Box<dyn PackageSearch>> {
-    let query = parts.uri.query()?;
-    let path = parts.uri.path().strip_prefix(&route.settings.path)?;
-    if parts.method == Method::GET {
-        route.family()?.uploads()?.search_at(path, query)
-    } else {
-        None
-    }
-}
-
-/// Returns `None` if the client may read no own package.
+/// Returns `None` if only the service can answer.
 pub(super) async fn answer(
     (exchange, proxy, route): (&Arc<Exchange>, &Proxy, &Arc<Route>),
     parts: &Parts,

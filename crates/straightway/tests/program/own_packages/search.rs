@@ -25,7 +25,7 @@ fn found(site: &Site, login: &str, query: &str) -> Vec<String> {
 #[test]
 fn a_search_finds_the_readable_own_packages_before_those_of_the_service() {
     let service = Origin::answering(|asked| {
-        let results = ["@acme/ui", "public"]
+        let results = ["@acme/ui", "@acme/other", "public"]
             .map(|name| json!({ "package": { "name": name, "version": "9.0.0" } }));
         if asked.target.contains("text=acme") {
             Reply::ok(json!({ "objects": results, "total": 2 }).to_string())
@@ -52,6 +52,12 @@ fn a_search_finds_the_readable_own_packages_before_those_of_the_service() {
     }
     let asked = site.service.lines().concat();
     assert!(asked.contains("text=acme&size=1&from=0") && !asked.contains("size=0"), "{asked}");
+    site.edit_settings(|it| {
+        it.replace("/npm/@acme/secret", "/").replace("/pypi/packages/acme_ui-", "/npm/@acme/ui")
+    });
+    assert_eq!(found(&site, "narrow", "text=acme"), [ui]);
+    assert_eq!(site.get("/npm/-/v1/search?text=acme").status, 401);
+    assert_eq!(site.service.lines().concat(), asked);
     site.edit_settings(|it| it.replace("own_names = ['@acme/*']", "deny = ['@acme/secret']"));
     assert_eq!(found(&site, "reader", "text=buttons"), [ui]);
 }

@@ -93,7 +93,12 @@ impl PackageSearch for NpmSearch {
         (rest_len > 0).then(|| format!("{others}&size={rest_len}&from={start}"))
     }
 
-    fn page(&self, own_results: Vec<Value>, answer: &[u8]) -> Value {
+    fn page(
+        &self,
+        own_results: Vec<Value>,
+        answer: &[u8],
+        is_own_name: &dyn Fn(&str) -> bool,
+    ) -> Value {
         let mut answer: Value = parse_bounded(answer).unwrap_or_default();
         let total =
             answer["total"].as_u64().unwrap_or_default().saturating_add(own_results.len() as u64);
@@ -101,10 +106,7 @@ impl PackageSearch for NpmSearch {
             Some(Value::Array(results)) => results,
             _ => Vec::new(),
         };
-        // A stranger's package of an own name cannot be installed here.
-        others.retain(|other| {
-            own_results.iter().all(|it| it["package"]["name"] != other["package"]["name"])
-        });
+        others.retain(|other| !other["package"]["name"].as_str().is_some_and(is_own_name));
         let results = own_results.into_iter().skip(self.start).chain(others).take(self.page_len);
         json!({ "objects": results.collect::<Value>(), "total": total })
     }
