@@ -6,7 +6,9 @@ use http::header::{
     LAST_MODIFIED, LINK, WARNING,
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
-use straightway_caching::{CACHE_STATUS, Policy, ResponseDirectives, resolve_reference};
+use straightway_caching::{
+    CACHE_STATUS, DirectiveScope, Policy, ResponseDirectives, resolve_reference,
+};
 use straightway_mirrors::{Digest, FreshnessClass, Preset, Resource, StorageForm};
 
 use super::keys::select_headers;
@@ -164,6 +166,13 @@ fn lifetime(
             || route.has_centre();
         applies.then_some((origin_lifetime, age))
     };
+    // A centre says so of its own packages, whose files it may replace. Other servers say it of any file.
+    let is_replaceable = || {
+        followed.first_server_headers().next().is_some_and(|headers| {
+            has_passed_node(headers)
+                && ResponseDirectives::of(headers, &[]).no_cache == DirectiveScope::Everything
+        })
+    };
     let ttl = match (status.as_u16(), resource.class) {
         (200 | 206 | 304, _) if is_body => Some(IMMUTABLE_LIFETIME),
         // A response for a user's credentials must expire, so that the node notices when the user loses access.
@@ -173,7 +182,9 @@ fn lifetime(
         (200 | 206 | 304, _) if is_signed(&mirror_request.located) && !is_linked => {
             policy.default_lifetime
         }
-        (200 | 206 | 304, FreshnessClass::Immutable) if may_be_page => policy.default_lifetime,
+        (200 | 206 | 304, FreshnessClass::Immutable) if may_be_page || is_replaceable() => {
+            policy.default_lifetime
+        }
         (200 | 206 | 304, FreshnessClass::Immutable) => Some(IMMUTABLE_LIFETIME),
         (200 | 206 | 304, FreshnessClass::Revalidate) => match origin_lifetime() {
             None => policy.default_lifetime,

@@ -99,3 +99,29 @@ fn a_folder_that_a_token_may_read_opens_no_other_file() {
         assert_eq!(["reader", "narrow"].map(|login| site.get_as(login, &path).status), [200, 403]);
     }
 }
+
+#[test]
+fn an_office_asks_again_for_a_file_of_its_centre() {
+    let centre = Site::start(TOKENS);
+    let route = format!(
+        "[[route]]\nmirror = 'pypi'\npath = '/centre/'\norigin = 'http://{}/pypi/simple/'\nttl = '0s'",
+        centre.node.data
+    );
+    let office = Site::start(&route);
+    for content in [b"wrong", b"right"] {
+        assert_eq!(
+            post(&centre, "/pypi/", "writer", &form("acme-tools", "1.0", content)).status,
+            200
+        );
+        for _ in 0..2 {
+            let answer = office.get(&WHEEL.replace("/pypi/", "/centre/"));
+            assert!(
+                answer.body == wheel("acme-tools", "1.0", "py3-none-any", content).1,
+                "{}",
+                answer.status
+            );
+            assert!(!answer.header("cache-control").unwrap().contains("immutable"));
+        }
+        centre.run(&["rm", "pypi:acme-tools==1.0"]).unwrap();
+    }
+}
