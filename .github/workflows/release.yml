@@ -24,7 +24,7 @@ jobs:
     timeout-minutes: 180
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Install the tools
@@ -34,7 +34,7 @@ jobs:
           apt-get update
           apt-get install -y python3-pip mmdebstrap fakeroot qemu-user libc6-arm64-cross binutils-aarch64-linux-gnu
       - run: cargo xtask dist --target ${{ matrix.target }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: target/distrib/*/*
@@ -45,7 +45,7 @@ jobs:
     timeout-minutes: 30
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Pack each library, and build it from its package
@@ -60,7 +60,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
       - name: Check that the tag names the version of the packages
         run: ls ./*/*/straightway-"${GITHUB_REF_NAME#v}"-*.tar.gz
       - name: Upload the packages
@@ -79,7 +79,7 @@ jobs:
     container: rust:1.95-bookworm
     environment: libraries
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # Nothing is built here, so no build script sees the token. A repeated run skips the libraries that are published already.

@@ -27,7 +27,7 @@ jobs:
       CARGO_INCREMENTAL: 0
       LEVEL: ${{ inputs.level || '--ci' }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The tests of upgrades build the previous release from the history.
           fetch-depth: 0
