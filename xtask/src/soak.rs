@@ -44,7 +44,7 @@ pub(crate) struct SoakOptions {
     /// Reading clients of the single node, and as many of the cluster
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=256))]
     clients: u32,
-    /// Run an offline cluster with kept models instead, whose members come and go
+    /// Run an offline cluster with kept models and packages instead, whose members come and go
     #[arg(long)]
     offline: bool,
     /// The program to run, instead of a release build of this folder

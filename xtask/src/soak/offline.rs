@@ -1,18 +1,22 @@
-//! `cargo xtask soak --offline`: a cluster without an origin, whose kept models must be served while members come and go.
+//! `cargo xtask soak --offline`: a cluster without an origin, whose kept models and packages must be served while members come and go.
 //!
-//! The [`operator`] changes the [`members`], and imports new versions of the [`models`] from the [`source`]. The [`pulls`] go on meanwhile.
+//! The [`operator`] changes the [`members`], and imports new versions of the [`models`] and [`packages`] from the [`source`]. The [`pulls`]
+//! go on meanwhile.
 mod members;
 mod models;
 mod operator;
+mod packages;
 mod pulls;
 mod source;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use members::OfflineCluster;
 use operator::{LONG_LIFE, Operator};
+use packages::PackageVersions;
 use pulls::PullChecker;
 use source::BundleSource;
 use straightway_testing::Random;
@@ -28,12 +32,15 @@ pub(super) fn run(
     mut random: Random,
 ) -> io::Result<Vec<String>> {
     let models = models::all();
-    let source = BundleSource::start(program, models.clone())?;
+    let packages = Arc::<PackageVersions>::default();
+    let source = BundleSource::start(program, models.clone(), packages.clone())?;
     let members = OfflineCluster::start(program)?;
     let founder = members.serving().remove(0);
     models.iter().try_for_each(|model| source.import_next(model, &founder))?;
+    source.import_next_packages(&founder)?;
     let report = Report::new(duration);
-    let pulls = PullChecker { members: &members, models: &models, report: &report };
+    let pulls =
+        PullChecker { members: &members, models: &models, packages: &packages, report: &report };
     thread::scope(|scope| {
         for _ in 0..clients {
             let random = Random::new(random.next_u64());

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::{Random, holds_within};
 
+use super::packages;
 use crate::soak::aftermath::{has_no_panic, passes_fsck};
 use crate::soak::node::{COPYING_TIMEOUT, SoakNode};
 use crate::soak::report::{Report, lock};
@@ -77,7 +78,8 @@ impl OfflineCluster {
         let node = Arc::new(node.with_disks(1 + before % 2, CACHE_MIB));
         let origin = self.origin.url();
         node.write_settings(&format!(
-            "offline = true\n[[route]]\nmirror = \"huggingface\"\norigin = {origin:?}\n"
+            "offline = true\n[[route]]\nmirror = \"huggingface\"\norigin = {origin:?}\n{}",
+            packages::routes(&origin)
         ))?;
         self.bring_up(&node)?;
         Ok(node)

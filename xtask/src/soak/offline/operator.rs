@@ -1,4 +1,4 @@
-//! Takes one member at a time out of the offline cluster, and updates the models meanwhile.
+//! Takes one member at a time out of the offline cluster, and updates the models and packages meanwhile.
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -9,6 +9,7 @@ use straightway_testing::http::Client;
 
 use super::members::{FAILOVER, OfflineCluster, check_remains};
 use super::models::commit;
+use super::packages;
 use super::pulls::PullChecker;
 use super::source::BundleSource;
 use crate::soak::node::SoakNode;
@@ -68,15 +69,16 @@ impl<'a> Operator<'a> {
         self.pulls.pull_all();
     }
 
-    /// Imports a new version of a model.
+    /// Imports a new version of a model, and of each package.
     fn update(&mut self, member: &SoakNode) -> io::Result<()> {
         let model = self.random.one_of(&self.pulls.models.iter().collect::<Vec<_>>());
         self.source.import_next(model, member)?;
+        self.source.import_next_packages(member)?;
         self.report.count("imports");
         Ok(())
     }
 
-    /// Leaves one or two versions of each model. `rm` needs all members.
+    /// Leaves one or two versions of each model and package. `rm` needs all members.
     fn remove_old_versions(&mut self) -> io::Result<()> {
         for model in self.pulls.models {
             let oldest = model.imported.load(SeqCst) - u32::from(self.random.one_in(2));
@@ -86,6 +88,16 @@ impl<'a> Operator<'a> {
                 self.members.pick(&mut self.random).command(&["rm", &name])?;
                 self.report.count("removals of a version");
             }
+        }
+        let versions = self.pulls.packages;
+        let oldest = versions.imported.load(SeqCst) - u32::from(self.random.one_in(2));
+        for version in versions.removed.load(SeqCst) + 1..oldest {
+            versions.removed.store(version, SeqCst);
+            let packages = packages::all(version);
+            let mut words = vec!["rm"];
+            words.extend(packages.iter().map(|package| package.artifact.as_str()));
+            self.members.pick(&mut self.random).command(&words)?;
+            self.report.count("removals of packages");
         }
         Ok(())
     }
@@ -101,6 +113,7 @@ impl<'a> Operator<'a> {
     /// Checks that no replica has brought a removed version back.
     fn check_removed(&self) {
         for node in self.members.serving() {
+            self.pulls.check_removed_packages(&node);
             for model in self.pulls.models {
                 let [.., (file, _)] = model.files;
                 let commit = commit(model.removed.load(SeqCst));

@@ -1,4 +1,4 @@
-//! Pulls kept models from the offline cluster, and checks every byte.
+//! Pulls kept models and packages from the offline cluster, and checks every byte.
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
@@ -9,6 +9,7 @@ use straightway_testing::http::{Answer, Client};
 
 use super::members::OfflineCluster;
 use super::models::{Model, commit};
+use super::packages::{self, LATEST_ASSET, Package, PackageVersions};
 use crate::soak::deployment::is_timeout;
 use crate::soak::node::SoakNode;
 use crate::soak::report::Report;
@@ -21,12 +22,15 @@ const PAUSE_MS: u64 = 400;
 pub(super) struct PullChecker<'a> {
     pub(super) members: &'a OfflineCluster,
     pub(super) models: &'a [Model],
+    pub(super) packages: &'a PackageVersions,
     pub(super) report: &'a Report,
 }
 
 enum Failure {
     Broken(io::Error),
     Refused(Answer),
+    /// The index of a package lacks the version.
+    Unlisted,
     /// A wrong response, which is a violation even while a member is down.
     Wrong(String),
 }
@@ -40,12 +44,21 @@ impl PullChecker<'_> {
             let model = random.one_of(&models);
             let pinned = random.one_in(2).then(|| model.removed.load(SeqCst) + 1);
             self.pull(&self.members.pick(&mut random), model, pinned, began);
+            let began = Instant::now();
+            let oldest = self.packages.removed.load(SeqCst) + 1;
+            let version = random.one_of(&[oldest, self.packages.imported.load(SeqCst)]);
+            self.pull_packages(&self.members.pick(&mut random), version, began);
         }
     }
 
     /// Pulls every kept version from every member that runs.
     pub(super) fn pull_all(self) {
         for node in self.members.serving() {
+            for version in
+                self.packages.removed.load(SeqCst) + 1..=self.packages.imported.load(SeqCst)
+            {
+                self.pull_packages(&node, version, Instant::now());
+            }
             for model in self.models {
                 let older = model.removed.load(SeqCst) + 1..model.imported.load(SeqCst);
                 for pinned in older.map(Some).chain([None]) {
@@ -73,37 +86,110 @@ impl PullChecker<'_> {
                 }
                 Ok(version) => report
                     .violation("wrong version", format_args!("{what}: {version}, not {oldest}")),
-                Err(Failure::Wrong(why)) => {
-                    report.violation("wrong body", format_args!("{what}: {why}"));
-                }
-                Err(Failure::Broken(error)) if is_timeout(&error) => report.violation("hang", what),
-                Err(_) if node.was_troubled_since(began) => {
-                    report.count("pulls from a member that was stopping");
-                }
-                Err(_) if model.removed.load(SeqCst) >= oldest => {
-                    report.count("pulls of a version that was being removed");
-                }
-                Err(Failure::Refused(answer))
-                    if answer.status == 503 && self.members.had_failover_since(began) =>
-                {
-                    report.count("pulls that got 503 during a failover");
-                }
-                Err(Failure::Refused(answer)) => {
-                    let status = answer.status;
-                    let detail = String::from_utf8_lossy(&answer.body);
-                    report.violation(
-                        "kept model not served",
-                        format_args!("{what}: {status} {detail}"),
-                    );
-                }
-                Err(Failure::Broken(error)) => {
-                    report.violation("broken transfer", format_args!("{what}: {error}"));
+                Err(failure) => {
+                    let is_removed = model.removed.load(SeqCst) >= oldest;
+                    self.judge(failure, &what, node, began, is_removed);
                 }
             }
             return;
         }
         report.count("verified pulls");
     }
+
+    /// Pulls this version of each package, and GitHub's latest release.
+    fn pull_packages(self, node: &SoakNode, version: u32, began: Instant) {
+        let report = |result, name: &str, version| match result {
+            Ok(()) => self.report.count("verified pulls of packages"),
+            Err(failure) => {
+                let is_removed = self.packages.removed.load(SeqCst) >= version;
+                self.judge(failure, &format!("{name} at {}", node.name), node, began, is_removed);
+            }
+        };
+        for package in packages::all(version) {
+            report(fetch_package(node, &package), &package.artifact, version);
+        }
+        let imported = self.packages.imported.load(SeqCst);
+        let latest = get(node, LATEST_ASSET).and_then(|answer| {
+            let mut recent = imported..=self.packages.published.load(SeqCst);
+            if recent.any(|version| packages::release(version).body == answer.body) {
+                return Ok(());
+            }
+            Err(Failure::Wrong(format!("it is not version {imported} or a later one")))
+        });
+        report(latest, LATEST_ASSET, imported);
+    }
+
+    /// Checks that the last removed version of each package is neither served nor listed.
+    pub(super) fn check_removed_packages(self, node: &SoakNode) {
+        for package in packages::all(self.packages.removed.load(SeqCst)) {
+            let what = format_args!("{} at {}", package.artifact, node.name);
+            if get(node, &package.path).is_ok() {
+                self.report.violation("removed version served", what);
+            }
+            if package.listing.is_some() && check_listing(node, &package).is_ok() {
+                self.report.violation("removed version listed", what);
+            }
+        }
+    }
+
+    /// Reports a failed pull. `is_removed` says whether the removal of its version has begun.
+    fn judge(
+        self,
+        failure: Failure,
+        what: &str,
+        node: &SoakNode,
+        began: Instant,
+        is_removed: bool,
+    ) {
+        let report = self.report;
+        match failure {
+            Failure::Wrong(why) => report.violation("wrong body", format_args!("{what}: {why}")),
+            Failure::Broken(error) if is_timeout(&error) => report.violation("hang", what),
+            _ if node.was_troubled_since(began) => {
+                report.count("pulls from a member that was stopping");
+            }
+            _ if is_removed => report.count("pulls of a version that was being removed"),
+            Failure::Refused(answer)
+                if answer.status == 503 && self.members.had_failover_since(began) =>
+            {
+                report.count("pulls that got 503 during a failover");
+            }
+            Failure::Refused(Answer { status, body, .. }) => {
+                let detail = String::from_utf8_lossy(&body);
+                report.violation(
+                    "kept version not served",
+                    format_args!("{what}: {status} {detail}"),
+                );
+            }
+            Failure::Unlisted => report.violation("kept version not listed", what),
+            Failure::Broken(error) => {
+                report.violation("broken transfer", format_args!("{what}: {error}"));
+            }
+        }
+    }
+}
+
+fn get(node: &SoakNode, path: &str) -> Result<Answer, Failure> {
+    let answer = Client::connect(node.data)
+        .and_then(|mut client| client.get(path))
+        .map_err(Failure::Broken)?;
+    if answer.status == 200 { Ok(answer) } else { Err(Failure::Refused(answer)) }
+}
+
+fn fetch_package(node: &SoakNode, package: &Package) -> Result<(), Failure> {
+    check_listing(node, package)?;
+    let body = get(node, &package.path)?.body;
+    if body == package.body {
+        Ok(())
+    } else {
+        Err(Failure::Wrong(format!("{} other bytes", body.len())))
+    }
+}
+
+fn check_listing(node: &SoakNode, package: &Package) -> Result<(), Failure> {
+    let Some((index, entry)) = &package.listing else { return Ok(()) };
+    let is_listed = String::from_utf8_lossy(&get(node, index)?.body).contains(entry);
+    if is_listed { Ok(()) } else { Err(Failure::Unlisted) }
 }
 
 /// Fetches a file, or else the description of the model. Returns its version.
@@ -113,12 +199,7 @@ fn fetch(
     model: &Model,
     file: Option<(&str, usize)>,
 ) -> Result<u32, Failure> {
-    let answer = Client::connect(node.data)
-        .and_then(|mut client| client.get(path))
-        .map_err(Failure::Broken)?;
-    if answer.status != 200 {
-        return Err(Failure::Refused(answer));
-    }
+    let answer = get(node, path)?;
     let version_of = |commit: Option<&str>| {
         commit
             .and_then(|commit| commit.parse().ok())

@@ -1,14 +1,15 @@
-//! The site with a network: a hub that never fails, and a node that makes bundles of its models.
+//! The site with a network: origins that never fail, and a node that makes bundles of their models and packages.
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
+use std::{fs, io};
 
 use serde_json::{Value, json};
 use straightway_testing::origin::{Asked, Origin, Reply};
 
 use super::models::{Model, commit};
+use super::packages::{self, LATEST_ASSET, NODE_URL, PackageVersions};
 use crate::digest::sha256;
 use crate::soak::node::SoakNode;
 use crate::soak::report::lock;
@@ -19,7 +20,11 @@ const BUNDLE: &str = "../bundle.tar";
 #[derive(Debug)]
 pub(super) struct BundleSource {
     node: SoakNode,
+    /// The folder for the lock files.
+    folder: PathBuf,
+    versions: Arc<PackageVersions>,
     _hub: Origin,
+    _registry: Origin,
 }
 
 struct ModelHub {
@@ -29,29 +34,81 @@ struct ModelHub {
 }
 
 impl BundleSource {
-    pub(super) fn start(program: &Path, models: Arc<[Model]>) -> io::Result<Self> {
+    pub(super) fn start(
+        program: &Path,
+        models: Arc<[Model]>,
+        versions: Arc<PackageVersions>,
+    ) -> io::Result<Self> {
         let hub = ModelHub { models, digests: Mutex::default() };
         let hub = Origin::unrecorded(move |asked| hub.reply(asked).unwrap_or(Reply::status(404)));
+        let shared = versions.clone();
+        let registry = Origin::unrecorded(move |asked| {
+            package_reply(asked, shared.published.load(SeqCst)).unwrap_or(Reply::status(404))
+        });
         let node = SoakNode::new("source", program, &[], None)?.with_disks(1, 256);
         node.write_settings(&format!(
-            "[[route]]\nmirror = \"huggingface\"\norigin = {:?}\n",
-            hub.url()
+            "[[route]]\nmirror = \"huggingface\"\norigin = {:?}\n{}",
+            hub.url(),
+            packages::routes(&registry.url())
         ))?;
         node.start()?;
-        Ok(Self { node, _hub: hub })
+        let folder = program.with_file_name(&node.name);
+        Ok(Self { node, folder, versions, _hub: hub, _registry: registry })
     }
 
     /// Publishes a new version, and has `member` import and keep it.
     pub(super) fn import_next(&self, model: &Model, member: &SoakNode) -> io::Result<()> {
         let version = model.published.fetch_add(1, SeqCst) + 1;
         let name = model.artifact();
-        self.node.api("POST", "/api/purge", Some(&json!({ "all": true })))?;
-        self.node.command(&["warm", &name])?;
-        self.node.command(&["export", &name, "--output", BUNDLE])?;
-        member.command(&["import", BUNDLE, "--keep", "forever"])?;
+        self.deliver(&["warm"], &[&name], member)?;
         model.imported.store(version, SeqCst);
         Ok(())
     }
+
+    /// As [`Self::import_next`], for all packages in one bundle.
+    pub(super) fn import_next_packages(&self, member: &SoakNode) -> io::Result<()> {
+        let version = self.versions.published.fetch_add(1, SeqCst) + 1;
+        let url = format!("http://{}", self.node.data);
+        let mut flags = Vec::new();
+        for (number, package) in packages::all(version).iter().enumerate() {
+            let file = format!("lock{number}");
+            fs::write(self.folder.join(&file), package.lock_file.replace(NODE_URL, &url))?;
+            flags.push(format!("--file={file}"));
+        }
+        let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+        // Only a keep records the release to which `latest` leads.
+        self.deliver(&["warm", "--keep=forever"], &flags, member)?;
+        self.versions.imported.store(version, SeqCst);
+        Ok(())
+    }
+
+    /// `selection` has the arguments of both `warm` and `export`.
+    fn deliver(&self, warm: &[&str], selection: &[&str], member: &SoakNode) -> io::Result<()> {
+        self.node.api("POST", "/api/purge", Some(&json!({ "all": true })))?;
+        self.node.command(&[warm, selection].concat())?;
+        self.node.command(&[&["export", "--output", BUNDLE], selection].concat())?;
+        member.command(&["import", BUNDLE, "--keep", "forever"])
+    }
+}
+
+/// The reply of the packages' origin, which has only this version.
+fn package_reply(asked: &Asked, version: u32) -> Option<Reply> {
+    let path = asked.target.as_str();
+    if path == "/crates/config.json" {
+        let downloads = format!("http://{}/crates/-/crates", asked.field("host")?);
+        return Some(Reply::ok(json!({ "dl": downloads }).to_string()));
+    }
+    if path == LATEST_ASSET {
+        let location = format!("location: {}", packages::release(version).path);
+        return Some(Reply::status(302).with(location));
+    }
+    packages::all(version).into_iter().find_map(|package| {
+        if package.path == path {
+            return Some(Reply::ok(package.body));
+        }
+        let (_, text) = package.documents.into_iter().find(|(at, _)| at == path)?;
+        Some(Reply::ok(text))
+    })
 }
 
 impl ModelHub {
