@@ -1,7 +1,8 @@
 //! `cargo xtask soak`: one node and a cluster of three, as real processes under load and trouble, with every response checked.
 //!
-//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [keeps], [uploads] and [trouble]. [`usage`] samples the
-//! processes meanwhile, and [`aftermath`] checks them at rest. With `--offline`, the [`offline`] cluster runs instead.
+//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [keeps], [uploads], [pushes] and
+//! [trouble]. [`usage`] samples the processes meanwhile, and [`aftermath`] checks them at rest.
+//! With `--offline`, the [`offline`] cluster runs instead.
 mod aftermath;
 mod cgroup;
 mod deployment;
@@ -13,6 +14,7 @@ mod node;
 mod offline;
 mod origin;
 mod purges;
+mod pushes;
 mod readers;
 mod report;
 mod site;
@@ -130,7 +132,7 @@ fn build() -> io::Result<PathBuf> {
 /// Runs load and trouble until the time is over, then checks the nodes at rest.
 fn exercise(deployment: &Deployment, clients: u32, report: &Report, mut random: Random) {
     type Job = fn(&Deployment, &Report, Random);
-    let others: [Job; 4] = [purges::run, keeps::run, uploads::run, trouble::run];
+    let others: [Job; 5] = [purges::run, keeps::run, uploads::run, trouble::run, pushes::run];
     thread::scope(|scope| {
         for job in (0..clients).map(|_| readers::run as Job).chain(others) {
             let random = Random::new(random.next_u64());

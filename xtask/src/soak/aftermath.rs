@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use straightway_testing::DescribedBody;
 use straightway_testing::http::Client;
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, OWN_IMAGE};
 use super::node::{SoakNode, holds_in_time};
 use super::origin::ANY;
 use super::report::Report;
@@ -35,6 +35,9 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
         );
         require(cache["checksum_failures"] == 0 && cache["io_errors"] == 0, &cache.to_string())
     });
+    // No purge of all takes an own image. `rm` fails if no push has succeeded, which is a violation too.
+    let removed = deployment.nodes[0].command(&["rm", &format!("docker:{OWN_IMAGE}")]);
+    removed.unwrap_or_else(|error| report.violation("own image not removed", error));
     check_nodes("space stays in use after a purge of all", &|node| {
         let purge = || node.api("POST", "/api/purge", Some(&json!({ "all": true })));
         require(holds_in_time(|| purge().is_ok()), "the purge fails")?;
@@ -42,6 +45,9 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
     });
     // Gives fsck something to read.
     check_nodes("nothing is stored afterwards", &|node| stores(node, 2 << 20));
+    for line in deployment.registry.lines() {
+        report.violation("request for an own name at the origin", line);
+    }
     check_nodes("exit", &SoakNode::terminate);
     check_nodes("panic", &has_no_panic);
     check_nodes("fsck", &passes_fsck);

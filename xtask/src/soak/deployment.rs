@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use straightway_testing::Random;
 use straightway_testing::http::Answer;
-use straightway_testing::origin::Origin;
+use straightway_testing::origin::{Origin, Reply};
 
 use super::excuses::{CONTROL_REQUESTS, Excuse, REQUESTS};
 use super::hub::Hub;
@@ -20,6 +20,10 @@ use super::site::Site;
 
 /// How long the other members may take to notice that a member is back.
 const SETTLING: Duration = Duration::from_secs(3);
+/// The reserved name that takes pushes.
+pub(super) const OWN_IMAGE: &str = "soak/app";
+/// The number of its builds that stay after a push.
+pub(super) const KEEP_LAST: u64 = 3;
 
 #[derive(Debug)]
 pub(super) struct Deployment {
@@ -28,6 +32,8 @@ pub(super) struct Deployment {
     pub(super) origin: Origin,
     pub(super) hub: Hub,
     pub(super) kept: KeptOrigin,
+    /// The origin of the mirror of images, which the nodes must never ask.
+    pub(super) registry: Origin,
 }
 
 impl Deployment {
@@ -41,8 +47,14 @@ impl Deployment {
         let site = Arc::new(Site::new(random));
         let origin = origin::start(site.clone(), random);
         let hub = Hub::start(&site, random);
-        let mut deployment =
-            Self { nodes: Vec::new(), site, origin, hub, kept: KeptOrigin::start() };
+        let mut deployment = Self {
+            nodes: Vec::new(),
+            site,
+            origin,
+            hub,
+            kept: KeptOrigin::start(),
+            registry: Origin::answering(|_| Reply::status(404)),
+        };
         for name in names {
             let ticket = deployment.nodes.first().map(|first| {
                 let ask = || first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})));
@@ -86,7 +98,12 @@ impl Deployment {
         let mirror = self.hub.route();
         let kept = self.kept.route();
         let times = format!("stall_timeout = \"{stall}s\"\nttl = \"{ttl}m\"\n");
-        format!("idle_timeout = \"{idle}s\"\n{unused}{site}{times}{mirror}{times}{kept}")
+        let images = format!(
+            "[[route]]\nmirror = \"docker\"\norigin = {:?}\nown_names = [{OWN_IMAGE:?}]\nkeep_last = {KEEP_LAST}\n",
+            self.registry.url()
+        );
+        let node = format!("idle_timeout = \"{idle}s\"\n");
+        format!("{node}{unused}{site}{times}{mirror}{times}{kept}{images}")
     }
 
     pub(super) fn is_cluster(&self) -> bool {
@@ -152,6 +169,27 @@ impl Deployment {
         }
         None
     }
+}
+
+/// Judges the result of a `GET` of something that exists. Returns the answer if it is 200. Not even trouble excuses a 404.
+pub(super) fn require_served(
+    result: io::Result<Answer>,
+    is_troubled: bool,
+    what: &str,
+    report: &Report,
+) -> Option<Answer> {
+    match result {
+        Ok(answer) if answer.status == 200 => return Some(answer),
+        Ok(answer) if answer.status == 404 => report.violation("not found", what),
+        Err(error) if is_timeout(&error) => report.violation("hang", what),
+        failed if is_troubled => report.excuse_trouble(failed.as_ref().err()),
+        Ok(Answer { status, body, .. }) => {
+            let detail = String::from_utf8_lossy(&body);
+            report.violation("error without a cause", format_args!("{what}: {status} {detail}"));
+        }
+        Err(error) => report.violation("error without a cause", format_args!("{what}: {error}")),
+    }
+    None
 }
 
 /// Whether the error is a client's timeout.

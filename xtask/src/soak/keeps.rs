@@ -2,11 +2,11 @@
 use std::io;
 use std::time::Instant;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use straightway_testing::http::{Answer, Client};
 use straightway_testing::{DescribedBody, Random};
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, OWN_IMAGE};
 use super::kept_origin::FOLDER;
 use super::node::{SoakNode, holds_in_time};
 use super::report::Report;
@@ -98,7 +98,10 @@ impl Round<'_> {
             }
         };
         let is_unlisted = |node: &SoakNode| {
-            node.api("GET", "/api/keeps", None).is_ok_and(|list| list["keeps"] == json!([]))
+            node.api("GET", "/api/keeps", None).is_ok_and(|list| {
+                let is_image = |keep: &Value| keep["name"].to_string().contains(OWN_IMAGE);
+                list["keeps"].as_array().is_some_and(|keeps| keeps.iter().all(is_image))
+            })
         };
         // Each attempt ends it again, because a request for the keep that has got no answer may take effect late.
         if !holds_in_time(|| end().is_ok() && self.deployment.nodes.iter().all(is_unlisted)) {
