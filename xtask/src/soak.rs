@@ -1,10 +1,12 @@
 //! `cargo xtask soak`: one node and a cluster of three, as real processes under load and trouble, with every response checked.
 //!
-//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [keeps], [uploads], [pushes] and
+//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [keeps], [uploads], [pushes], [crowd] and
 //! [trouble]. [`usage`] samples the processes meanwhile, and [`aftermath`] checks them at rest.
 //! With `--offline`, the [`offline`] cluster runs instead.
 mod aftermath;
 mod cgroup;
+mod crowd;
+mod crowd_origin;
 mod deployment;
 mod excuses;
 mod hub;
@@ -132,7 +134,8 @@ fn build() -> io::Result<PathBuf> {
 /// Runs load and trouble until the time is over, then checks the nodes at rest.
 fn exercise(deployment: &Deployment, clients: u32, report: &Report, mut random: Random) {
     type Job = fn(&Deployment, &Report, Random);
-    let others: [Job; 5] = [purges::run, keeps::run, uploads::run, trouble::run, pushes::run];
+    let others: [Job; 6] =
+        [purges::run, keeps::run, uploads::run, trouble::run, pushes::run, crowd::run];
     thread::scope(|scope| {
         for job in (0..clients).map(|_| readers::run as Job).chain(others) {
             let random = Random::new(random.next_u64());

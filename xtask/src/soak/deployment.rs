@@ -10,6 +10,7 @@ use straightway_testing::Random;
 use straightway_testing::http::Answer;
 use straightway_testing::origin::{Origin, Reply};
 
+use super::crowd_origin;
 use super::excuses::{CONTROL_REQUESTS, Excuse, REQUESTS};
 use super::hub::Hub;
 use super::kept_origin::KeptOrigin;
@@ -34,6 +35,7 @@ pub(super) struct Deployment {
     pub(super) kept: KeptOrigin,
     /// The origin of the mirror of images, which the nodes must never ask.
     pub(super) registry: Origin,
+    crowd_origin: Origin,
 }
 
 impl Deployment {
@@ -54,6 +56,7 @@ impl Deployment {
             hub,
             kept: KeptOrigin::start(),
             registry: Origin::answering(|_| Reply::status(404)),
+            crowd_origin: crowd_origin::start(),
         };
         for name in names {
             let ticket = deployment.nodes.first().map(|first| {
@@ -102,8 +105,9 @@ impl Deployment {
             "[[route]]\nmirror = \"docker\"\norigin = {:?}\nown_names = [{OWN_IMAGE:?}]\nkeep_last = {KEEP_LAST}\n",
             self.registry.url()
         );
-        let node = format!("idle_timeout = \"{idle}s\"\n");
-        format!("{node}{unused}{site}{times}{mirror}{times}{kept}{images}")
+        let crowd = crowd_origin::routes(&self.crowd_origin.url());
+        let node = format!("idle_timeout = \"{idle}s\"\ntrust_proxy = [\"127.0.0.1\"]\n");
+        format!("{node}{unused}{site}{times}{mirror}{times}{kept}{images}{crowd}")
     }
 
     pub(super) fn is_cluster(&self) -> bool {

@@ -1,0 +1,104 @@
+//! Asks the long-lived node for ever new packages, models and URLs in the names of ever new clients, to fill its bounded tables.
+//!
+//! A table that is still filling looks like a leak. The load stays the same once they are full, so that a table without a bound shows.
+use std::net::Ipv6Addr;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use straightway_testing::Random;
+use straightway_testing::http::Client;
+
+use super::crowd_origin::{self, MODELS, PACKAGES, PLAIN};
+use super::deployment::{Deployment, require_served};
+use super::node::SoakNode;
+use super::report::Report;
+use super::usage::WARM_AFTER;
+
+/// The table of pulls is the last to fill. It holds 32,768 versions and 400,000 clients, and each round has two new versions.
+const ROUNDS_TO_FILL: u64 = 16 * 1024;
+/// At this pace the tables are full after eight minutes, which is within the warm-up of an hour's run.
+const ROUND: Duration = Duration::from_millis(28);
+/// A short run cannot fill the tables. It may have a debug program, which would have no time left for the other clients.
+const SHORT_RUN_ROUND: Duration = Duration::from_millis(500);
+const CLIENTS_PER_VERSION: usize = 13;
+/// The network for documentation (RFC 3849). Its addresses appear only in a header.
+const CLIENT_NETWORK: u128 = 0x2001_0db8 << 96;
+
+/// A reverse proxy's connection to the node.
+struct Crowd<'a> {
+    node: &'a SoakNode,
+    report: &'a Report,
+    connection: Option<Client>,
+    opened: Instant,
+    random: Random,
+}
+
+pub(super) fn run(deployment: &Deployment, report: &Report, random: Random) {
+    let node = &deployment.nodes[0];
+    let mut crowd = Crowd { node, report, connection: None, opened: Instant::now(), random };
+    let round = if report.duration < WARM_AFTER { SHORT_RUN_ROUND } else { ROUND };
+    let mut served = 0;
+    for number in 0_u64.. {
+        let began = Instant::now();
+        if crowd.ask_for(&format!("name{number}")).is_some() {
+            report.count("rounds of new names");
+            served += 1;
+            if served == ROUNDS_TO_FILL {
+                report.say(format_args!("{:7} has had enough names to fill its tables", node.name));
+            }
+        }
+        if !report.pause(round.saturating_sub(began.elapsed())) {
+            return;
+        }
+    }
+}
+
+impl Crowd<'_> {
+    /// Fetches the package, the model and the plain file of this name. Returns `None` after the first failure.
+    fn ask_for(&mut self, name: &str) -> Option<()> {
+        let tarball = crowd_origin::tarball_path(name);
+        self.get(&format!("{PACKAGES}{name}"), |body| {
+            let page: Value = serde_json::from_slice(body).unwrap_or_default();
+            let dist = &page["versions"][crowd_origin::VERSION]["dist"];
+            dist["integrity"] == crowd_origin::integrity(&tarball)
+                && dist["tarball"].as_str().is_some_and(|url| url.ends_with(&tarball))
+        })?;
+        let weights = format!("{MODELS}soak/{name}/resolve/main/weights");
+        let plain = format!("{PLAIN}{name}");
+        // The later requests are hits, which fill the tables of recent answers.
+        for (path, clients) in
+            [(tarball, CLIENTS_PER_VERSION), (weights, CLIENTS_PER_VERSION), (plain, 3)]
+        {
+            let expected = crowd_origin::body(&path);
+            (0..clients).try_for_each(|_| self.get(&path, |body| body == expected))?;
+        }
+        Some(())
+    }
+
+    fn get(&mut self, path: &str, is_right: impl Fn(&[u8]) -> bool) -> Option<()> {
+        let address = Ipv6Addr::from(CLIENT_NETWORK | u128::from(self.random.next_u64()) << 32);
+        let connection = self.connection.take().map(Ok).unwrap_or_else(|| {
+            self.opened = Instant::now();
+            Client::connect(self.node.data)
+        });
+        let result = connection.and_then(|mut client| {
+            let headers = [("x-forwarded-for", &*address.to_string())];
+            let answer = client.request("GET", path, &headers, None)?;
+            self.connection = (answer.status == 200).then_some(client);
+            Ok(answer)
+        });
+        let what = format!("{path} at {}", self.node.name);
+        // Trouble of another member is no cause, because the node can ask the origin itself.
+        let is_troubled = self.node.was_troubled_since(self.opened);
+        // A connection that has outlasted a freeze would otherwise be excused for good.
+        if is_troubled {
+            self.connection = None;
+        }
+        let answer = require_served(result, is_troubled, &what, self.report)?;
+        if !is_right(&answer.body) {
+            self.report.violation("wrong body of a new name", what);
+            return None;
+        }
+        Some(())
+    }
+}
