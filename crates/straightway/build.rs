@@ -1,4 +1,4 @@
-//! Gives `--version` its text, such as `0.1.1 (649aaad4f 2027-01-04)`, so that two builds of one version can be told apart.
+//! Gives `--version` its text, such as `0.2.0 (649aaad4f 2027-01-04)`, so that two builds of one version can be told apart.
 use std::env;
 use std::path::Path;
 use std::process::Command;
