@@ -48,6 +48,7 @@ pub(crate) fn handle(
         let log_record = exchange.begin_record(&parts);
         let method = parts.method.clone();
         let is_http10 = parts.version == http::Version::HTTP_10;
+        let is_maven = protocols::is_maven(&parts.headers);
         let cors = CorsContext::for_request(exchange.node(), &parts);
         let may_skip_public_url = public::may_skip_public_url(exchange.node(), &parts.headers);
         let mut response_future = pin!(respond(exchange, &mut parts, &mut body));
@@ -56,6 +57,9 @@ pub(crate) fn handle(
             response_future.as_mut().poll(cx)
         });
         let mut response = result.await.unwrap_or_else(Problem::into_response);
+        if is_maven {
+            protocols::relabel_not_found(&mut response);
+        }
         if let Some(cors) = cors {
             cors.add_to(&mut response);
         }

@@ -127,6 +127,22 @@ async fn nx_gets_401_as_plain_text() {
     node.stop().await;
 }
 
+#[tokio::test]
+async fn only_maven_gets_a_404_as_plain_json() {
+    let node = TestNode::start_more(|settings, more| {
+        settings.token = Some(Secret::new("secret"));
+        more.private.extend("/private/".parse());
+    })
+    .await;
+    let missing = "com/example/a/maven-metadata.xml";
+    let maven = "user-agent: Apache-Maven/3.9.16 (Java 17.0.15; Linux 6.1)\r\n";
+    let reply = node.get(missing, maven).await;
+    assert_eq!((reply.status, reply.header("content-type")), (404, Some("application/json")));
+    node.get("private/a.jar", maven).await.assert_problem(401);
+    node.get(missing, "user-agent: Gradle/9.1\r\n").await.assert_problem(404);
+    node.stop().await;
+}
+
 /// Fields of a protobuf message, all of them bytes shorter than 16 KiB.
 fn message(fields: &[(u8, &[u8])]) -> Vec<u8> {
     let mut message = Vec::new();

@@ -4,6 +4,7 @@
 //! cache API must be enabled, for the whole node or for a key prefix ([`crate::state::ProtocolTable`]). Unless it is enabled, a `GET` that
 //! finds its object runs no protocol code.
 mod git_lfs;
+mod maven;
 mod messages;
 mod nx;
 mod turborepo;
@@ -25,6 +26,7 @@ use super::problem::Problem;
 use super::request_body::RequestBody;
 use crate::config::settings::Protocol;
 
+pub(super) use maven::{is_maven, relabel_not_found};
 pub(super) use nx::{forbid_overwrite, map_auth_error, map_put_result as map_nx_result};
 
 /// The `Allow` header value for 405 responses: the methods of the basic cache API.
