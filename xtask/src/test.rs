@@ -1,6 +1,7 @@
 //! `cargo xtask test`: runs steps in order, each with a deadline, and ends with one line of totals.
 mod autobahn;
 mod chart;
+mod clients;
 mod deadline;
 mod libraries;
 mod lint_rest;
@@ -86,7 +87,7 @@ const STEPS: &[Step] = &[
     step("portable", Some(Level::All), 45, |tally, _| portable::portable(tally)),
     step("libraries", Some(Level::All), 20, |tally, _| libraries::libraries(tally)),
     step("deny", Some(Level::All), 10, |tally, _| deny(tally)),
-    step("clients", Some(Level::Slow), 90, |tally, _| proxy::clients(tally)),
+    step("clients", Some(Level::Slow), 90, |tally, _| clients::clients(tally)),
     // The step `tests` has these from the level `All` on.
     step("upgrade", None, 60, |tally, _| upgrade::upgrade(tally)),
     step("chart", None, 70, |tally, _| chart::chart(tally)),

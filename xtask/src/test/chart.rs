@@ -2,7 +2,8 @@
 use std::process::Command;
 
 use super::Tally;
-use super::proxy::{HELM, NODE, PLACE, install_from_conda, pip_install, succeeds};
+use super::clients::{HELM, PLACE, install_from_conda, pip_install, search_path};
+use super::proxy::{NODE, succeeds};
 
 /// Programs that the step calls, each with its Debian package and its purpose.
 const PROGRAMS: &[(&str, &str, &str)] = &[
@@ -21,13 +22,12 @@ pub(super) fn chart(tally: &mut Tally) {
     }
     install_from_conda(&[HELM]);
     let place = std::env::current_dir().unwrap_or_default().join(PLACE);
-    let helm_folder = place.join("helm/bin");
-    if !super::is_installed("helm") && !helm_folder.join("helm").exists() {
+    if !super::is_installed("helm") && !place.join("bin/helm").exists() {
         tally.skips.insert("SKIP chart: helm is missing (install it or micromamba)".to_owned());
         return;
     }
     super::install(tally, "chart", PROGRAMS);
-    pip_install(&["PyYAML>=6,<7", "ruff>=0.14,<0.15"]);
+    pip_install(&["PyYAML>=6,<7", "ruff>=0.17,<0.18"]);
     let mut lint = Command::new(place.join("python/bin/ruff"));
     lint.args([
         "check",
@@ -39,8 +39,7 @@ pub(super) fn chart(tally: &mut Tally) {
         "docs",
     ]);
     tally.note("chart", succeeds(&mut lint));
-    let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), helm_folder.display());
     let mut test = Command::new(place.join("python/bin/python"));
-    test.args(["-B", "packaging/helm/test/run.py", NODE]).env("PATH", path);
+    test.args(["-B", "packaging/helm/test/run.py", NODE]).env("PATH", search_path());
     tally.note("chart", super::build_tests() && succeeds(&mut test));
 }

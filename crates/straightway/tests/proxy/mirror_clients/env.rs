@@ -60,10 +60,10 @@ fn env_sets_up_npm_and_pnpm() {
     let registry = Server::scripted(move |_| {
         Reply::ok(page.to_string()).with("content-type: application/json")
     });
-    let npm = "npm install --no-audit --no-fund --no-update-notifier";
-    let pnpm = "pnpm add --config.update-notifier=false";
-    let [npm, pnpm] = [npm, pnpm]
-        .map(|it| format!("echo '{{}}' > package.json; {it} --fetch-retries 0 demo {AFTER_NPM}"));
+    let npm = "npm install --no-audit --no-fund --no-update-notifier --fetch-retries 0";
+    let pnpm = "pnpm add --config.update-notifier=false --config.fetch-retries=0";
+    let [npm, pnpm] =
+        [npm, pnpm].map(|it| format!("echo '{{}}' > package.json; {it} demo {AFTER_NPM}"));
     check(&site, "npm", "", vec![registry, storage], &[("npm", &npm), ("pnpm", &pnpm)]);
 }
 

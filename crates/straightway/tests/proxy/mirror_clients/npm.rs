@@ -31,7 +31,7 @@ cp node_modules/@acme/demo/payload.bin got
 
 const PNPM: &str = "
 echo '{}' > package.json
-pnpm add --registry http://$NODE/npm/ --fetch-retries 0 --config.update-notifier=false @acme/demo
+pnpm add --registry http://$NODE/npm/ --config.fetch-retries=0 --config.update-notifier=false @acme/demo
 cp node_modules/@acme/demo/payload.bin got
 ";
 

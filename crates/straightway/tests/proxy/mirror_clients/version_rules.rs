@@ -32,6 +32,8 @@ printf 'registry=http://%s/npm/\naudit=false\nfetch-retries=0\nupdate-notifier=f
 printf 'registry "http://%s/npm/"\ndisable-self-update-check true\n' $NODE > .yarnrc
 # For root, Yarn has one cache outside all homes.
 export YARN_CACHE_FOLDER=$HOME/.yarn
+# pnpm holds back new versions by itself, which would hide whether the node does.
+export pnpm_config_minimum_release_age=0 pnpm_config_fetch_retries=0
 echo '{}' > package.json
 export PIP_CONFIG_FILE=/dev/null PIP_INDEX_URL=http://$NODE/pypi/simple/ PIP_DISABLE_PIP_VERSION_CHECK=1
 export UV_DEFAULT_INDEX=http://$NODE/pypi/simple/ UV_NO_CONFIG=1 UV_PYTHON_DOWNLOADS=never UV_PYTHON=python3
