@@ -1,24 +1,26 @@
 //! Asks the long-lived node for ever new packages, models and URLs in the names of ever new clients, to fill its bounded tables.
 //!
 //! A table that is still filling looks like a leak. The load stays the same once they are full, so that a table without a bound shows.
+use std::io;
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use straightway_testing::Random;
-use straightway_testing::http::Client;
+use straightway_testing::http::{Answer, Client};
 
 use super::crowd_origin::{self, MODELS, PACKAGES, PLAIN};
-use super::deployment::{Deployment, require_served};
+use super::deployment::{Deployment, is_timeout};
 use super::node::SoakNode;
 use super::report::Report;
-use super::usage::WARM_AFTER;
 
-/// The table of pulls is the last to fill. It holds 32,768 versions and 400,000 clients, and each round has two new versions.
+/// The table of pulls is the largest. It holds 32,768 versions and 400,000 clients, and each round has two new versions.
 const ROUNDS_TO_FILL: u64 = 16 * 1024;
-/// At this pace the tables are full after eight minutes, which is within the warm-up of an hour's run.
+/// At this pace it is full after eight minutes, which is within the warm-up of a [`LONG_RUN`].
 const ROUND: Duration = Duration::from_millis(28);
-/// A short run cannot fill the tables. It may have a debug program, which would have no time left for the other clients.
+const LONG_RUN: Duration = Duration::from_hours(1);
+/// A shorter run would take the filling for a leak, so it only tries a few names. It may have a debug program, so it does that slowly.
+const SHORT_RUN_ROUNDS: u64 = 120;
 const SHORT_RUN_ROUND: Duration = Duration::from_millis(500);
 const CLIENTS_PER_VERSION: usize = 13;
 /// The network for documentation (RFC 3849). Its addresses appear only in a header.
@@ -36,15 +38,22 @@ struct Crowd<'a> {
 pub(super) fn run(deployment: &Deployment, report: &Report, random: Random) {
     let node = &deployment.nodes[0];
     let mut crowd = Crowd { node, report, connection: None, opened: Instant::now(), random };
-    let round = if report.duration < WARM_AFTER { SHORT_RUN_ROUND } else { ROUND };
+    let (rounds, round) = if report.duration < LONG_RUN {
+        (SHORT_RUN_ROUNDS, SHORT_RUN_ROUND)
+    } else {
+        (u64::MAX, ROUND)
+    };
     let mut served = 0;
-    for number in 0_u64.. {
+    for number in 0..rounds {
         let began = Instant::now();
         if crowd.ask_for(&format!("name{number}")).is_some() {
             report.count("rounds of new names");
             served += 1;
             if served == ROUNDS_TO_FILL {
-                report.say(format_args!("{:7} has had enough names to fill its tables", node.name));
+                report.say(format_args!(
+                    "{:7} has had enough names to fill its table of pulls",
+                    node.name
+                ));
             }
         }
         if !report.pause(round.saturating_sub(began.elapsed())) {
@@ -101,4 +110,25 @@ impl Crowd<'_> {
         }
         Some(())
     }
+}
+
+/// Judges the result of a `GET` of something that exists. Returns the answer if it is 200. Not even trouble excuses a 404.
+fn require_served(
+    result: io::Result<Answer>,
+    is_troubled: bool,
+    what: &str,
+    report: &Report,
+) -> Option<Answer> {
+    match result {
+        Ok(answer) if answer.status == 200 => return Some(answer),
+        Ok(answer) if answer.status == 404 => report.violation("not found", what),
+        Err(error) if is_timeout(&error) => report.violation("hang", what),
+        failed if is_troubled => report.excuse_trouble(failed.as_ref().err()),
+        Ok(Answer { status, body, .. }) => {
+            let detail = String::from_utf8_lossy(&body);
+            report.violation("error without a cause", format_args!("{what}: {status} {detail}"));
+        }
+        Err(error) => report.violation("error without a cause", format_args!("{what}: {error}")),
+    }
+    None
 }

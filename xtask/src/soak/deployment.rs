@@ -175,27 +175,6 @@ impl Deployment {
     }
 }
 
-/// Judges the result of a `GET` of something that exists. Returns the answer if it is 200. Not even trouble excuses a 404.
-pub(super) fn require_served(
-    result: io::Result<Answer>,
-    is_troubled: bool,
-    what: &str,
-    report: &Report,
-) -> Option<Answer> {
-    match result {
-        Ok(answer) if answer.status == 200 => return Some(answer),
-        Ok(answer) if answer.status == 404 => report.violation("not found", what),
-        Err(error) if is_timeout(&error) => report.violation("hang", what),
-        failed if is_troubled => report.excuse_trouble(failed.as_ref().err()),
-        Ok(Answer { status, body, .. }) => {
-            let detail = String::from_utf8_lossy(&body);
-            report.violation("error without a cause", format_args!("{what}: {status} {detail}"));
-        }
-        Err(error) => report.violation("error without a cause", format_args!("{what}: {error}")),
-    }
-    None
-}
-
 /// Whether the error is a client's timeout.
 pub(super) fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)

@@ -1,11 +1,11 @@
-//! Pushes one build of an image after the other, and checks that the nodes serve the newest ones and remove the others.
+//! Pushes one build of an image after the other, and checks that the nodes serve the newest ones and list no older ones.
 use std::time::Instant;
 
 use serde_json::{Value, json};
 use straightway_testing::http::{Answer, Client};
 use straightway_testing::{DescribedBody, Random};
 
-use super::deployment::{Deployment, KEEP_LAST, OWN_IMAGE, require_served};
+use super::deployment::{Deployment, KEEP_LAST, OWN_IMAGE};
 use super::report::Report;
 use crate::digest::sha256;
 
@@ -117,8 +117,13 @@ impl Pipeline<'_> {
             client.request("GET", &path(target), &[("accept", MANIFEST_TYPE)], None)
         });
         let what = format!("{} at {}", path(target), node.name);
-        let is_troubled = self.deployment.was_troubled_since(began);
-        Some((require_served(result, is_troubled, &what, self.report)?, what))
+        let answer = self.deployment.accept(result, &[200, 404], began, &what, self.report)?;
+        // Not even trouble excuses the loss of a pushed image.
+        if answer.status == 404 {
+            self.report.violation("not found", what);
+            return None;
+        }
+        Some((answer, what))
     }
 }
 

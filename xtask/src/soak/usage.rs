@@ -13,7 +13,7 @@ const SAMPLES: u32 = 240;
 /// Every sample with a multiple of this number is printed.
 const PRINTED: usize = 20;
 /// Pools, tables and the history of events fill during the first minutes of a process.
-pub(super) const WARM_AFTER: Duration = Duration::from_mins(10);
+const WARM_AFTER: Duration = Duration::from_mins(10);
 /// The anonymous memory that the README promises for a node with a cache of up to 1 GiB.
 const MAX_MIB: u64 = 150;
 
