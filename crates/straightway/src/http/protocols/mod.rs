@@ -1,8 +1,8 @@
 //! Protocols of clients beyond plain `GET`, `PUT` and `DELETE`: one file each.
 //!
 //! Requests that are unique to one protocol, such as `PROPFIND`, are always handled. Behaviour that changes the responses of the basic
-//! cache API must be enabled, for the whole node or for a key prefix ([`crate::state::ProtocolTable`]). Unless it is enabled, a `GET` that
-//! finds its object runs no protocol code.
+//! cache API must be enabled, for the whole node or for a key prefix ([`crate::state::ProtocolTable`]). The exception is the media type of
+//! [Maven's 404](maven), which goes by the `User-Agent`.
 mod git_lfs;
 mod maven;
 mod messages;
