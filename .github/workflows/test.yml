@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 360
     # The tests install Debian's packages, and need root for namespaces, mounts and TAP devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /dev:/dev
     env:
       CARGO_INCREMENTAL: 0

@@ -21,7 +21,7 @@ FROM_DEBIAN = {"tc": "iproute2"} | {name: name for name in ("curl", "openssl", "
 
 def install_all() -> None:
     if not shutil.which("npm"):
-        raise Failure("npm is not on the PATH; install Node.js 20.17 or later")
+        raise Failure("npm is not on the PATH; install Node.js 26 or later")
     if missing := [package for name, package in FROM_DEBIAN.items() if not shutil.which(name)]:
         from_debian(missing)
     for name in [*FROM_NPM, *FROM_PYPI]:

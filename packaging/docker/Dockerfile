@@ -1,5 +1,5 @@
 # docker build -f packaging/docker/Dockerfile -t straightway .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # For `--version`, because the copy is no git checkout.

@@ -101,7 +101,6 @@ enum Task {
 }
 
 /// Runs the command that the arguments name.
-#[must_use]
 pub fn run() -> ExitCode {
     let command = Cli::parse().command;
     // Steps name paths from the top of the repository; cargo tells this program where its package is.

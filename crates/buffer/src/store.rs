@@ -224,7 +224,7 @@ impl BlockStore {
         let limit = self.config.max_bytes as u64;
         let fits = || {
             let fit = |existing: u64| existing.checked_add(bytes).filter(|sum| *sum <= limit);
-            self.existing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fit)
+            self.existing.try_update(Ordering::SeqCst, Ordering::SeqCst, fit)
         };
         if bytes > limit {
             return (false, false);
@@ -268,7 +268,7 @@ impl BlockStore {
         let kept = self.idle.get(block.class()).is_some()
             && block.is_in_slab() == self.slab.is_some()
             && !self.is_closed()
-            && self.held.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fit).is_ok();
+            && self.held.try_update(Ordering::SeqCst, Ordering::SeqCst, fit).is_ok();
         if !kept {
             self.free(block);
             return false;
@@ -347,7 +347,7 @@ impl BlockStore {
     pub(crate) fn reserve_cache_budget(&self) -> bool {
         let half = self.config.max_bytes_held as u64 / 2;
         let fit = |leased: u64| Some(leased + self.cache_bytes).filter(|sum| *sum <= half);
-        let leased = self.leased.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fit).is_ok();
+        let leased = self.leased.try_update(Ordering::SeqCst, Ordering::SeqCst, fit).is_ok();
         if leased {
             self.shrink();
         }

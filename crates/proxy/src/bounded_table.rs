@@ -22,7 +22,7 @@ impl<V, const MAX: usize> Default for BoundedTable<V, MAX> {
     fn default() -> Self {
         // Reserve half of the table for new values. With the library's default of 3 %, outdated values could occupy nearly all of it.
         let mut options = OptionsBuilder::new();
-        options.estimated_items_capacity(MAX).weight_capacity(MAX as u64);
+        options.weight_capacity(MAX as u64);
         let entries = options.hot_allocation(0.5).ghost_allocation(0.0).build().map_or_else(
             |_| Cache::new(MAX),
             |options| {

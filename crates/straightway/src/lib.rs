@@ -20,6 +20,7 @@ pub mod client;
 mod client_script;
 pub mod config;
 pub mod counters;
+mod crypto;
 mod deliveries;
 pub mod feed;
 pub mod http;

@@ -207,7 +207,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
 
     fn try_acquire_ticket(&self, id: RequestId, header: &MessageHeader) -> Option<Ticket> {
         let take = |free: usize| free.checked_sub(1);
-        self.places.fetch_update(Ordering::AcqRel, Ordering::Relaxed, take).ok()?;
+        self.places.try_update(Ordering::AcqRel, Ordering::Relaxed, take).ok()?;
         let places = Arc::clone(&self.places);
         Some(Ticket { id, deadline_ms: header.deadline_ms, trace: header.trace, places })
     }

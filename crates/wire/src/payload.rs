@@ -1,5 +1,7 @@
 //! Serialised values as payloads, in the [postcard](https://postcard.jamesmunns.com/wire-format) format. It is compact, and
 //! stable since version 1.0.
+use std::convert::Infallible;
+
 use bytes::BytesMut;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
@@ -50,17 +52,19 @@ struct BytesAppender<'a>(&'a mut BytesMut);
 
 impl Flavor for BytesAppender<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.try_extend(&[byte])
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.0.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

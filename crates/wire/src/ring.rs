@@ -56,7 +56,7 @@ impl<T> Ring<T> {
             let sum = held.checked_add(bytes)?;
             (held == 0 || sum <= self.max_bytes).then_some(sum)
         };
-        if self.bytes.fetch_update(Ordering::AcqRel, Ordering::Relaxed, room).is_err() {
+        if self.bytes.try_update(Ordering::AcqRel, Ordering::Relaxed, room).is_err() {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return Err(item);
         }

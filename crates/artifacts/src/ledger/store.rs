@@ -483,7 +483,7 @@ impl PieceRun {
 
     fn encode(&self, piece: &[u8]) -> Bytes {
         if self.is_compressed {
-            lz4_flex::compress(piece).into()
+            lz4_flex::block::compress(piece).into()
         } else {
             Bytes::copy_from_slice(piece)
         }
@@ -493,7 +493,7 @@ impl PieceRun {
     /// does not fit.
     fn decode(&self, content: &[u8], buffer: &mut [u8]) -> Result<usize, LedgerLoadError> {
         if self.is_compressed {
-            return lz4_flex::decompress_into(content, buffer)
+            return lz4_flex::block::decompress_into(content, buffer)
                 .map_err(|_| LedgerLoadError::Damaged);
         }
         buffer.get_mut(..content.len()).ok_or(LedgerLoadError::Damaged)?.copy_from_slice(content);
@@ -580,11 +580,11 @@ mod tests {
         };
         let whole = Ok(Some([PIECES[0], PIECES[1], b"tail"].concat()));
         assert_eq!(stream(records("", <[u8]>::to_vec)), whole, "format 1");
-        assert_eq!(stream(records(COMPRESSED, lz4_flex::compress)), whole);
+        assert_eq!(stream(records(COMPRESSED, lz4_flex::block::compress)), whole);
         let wrong: [(_, Encode); 4] = [
             (COMPRESSED, <[u8]>::to_vec),
-            (COMPRESSED, |piece| lz4_flex::compress(&piece[1..])),
-            (COMPRESSED, |piece| lz4_flex::compress(&piece.repeat(2))),
+            (COMPRESSED, |piece| lz4_flex::block::compress(&piece[1..])),
+            (COMPRESSED, |piece| lz4_flex::block::compress(&piece.repeat(2))),
             ("", |piece| piece.repeat(2)),
         ];
         for (fields, encode) in wrong {

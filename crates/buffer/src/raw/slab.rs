@@ -49,7 +49,7 @@ impl Slab {
             let end = taken.checked_next_multiple_of(align)?.checked_add(bytes)?;
             (end <= self.len && align <= HUGE_PAGE_BYTES).then_some(end)
         };
-        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        let taken = self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
         NonNull::new(self.start.as_ptr().wrapping_add(taken.next_multiple_of(align)))
     }
 }

@@ -97,11 +97,7 @@ impl FrameTable {
         let Some(window) = self.windows.get(&key) else { return bytes };
         self.history.add(&window.uses, bytes, window.bytes.len());
         let take = |unread: usize| (unread > 0).then(|| unread.saturating_sub(bytes));
-        window
-            .unread
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
-            .unwrap_or(0)
-            .min(bytes)
+        window.unread.try_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or(0).min(bytes)
     }
 
     pub(super) fn insert(

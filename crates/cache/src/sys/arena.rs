@@ -251,7 +251,7 @@ impl Frame {
     pub(crate) fn cut(self: &Arc<Self>, len: usize) -> Option<FrameSpace> {
         let rounded = len.checked_next_multiple_of(ALIGN)?;
         let end = |cut: usize| cut.checked_add(rounded).filter(|end| *end <= FRAME_BYTES);
-        let start = self.cut.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        let start = self.cut.try_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
         Some(FrameSpace { loan: Loan::of(self), start, unfilled: start..start + len })
     }
 

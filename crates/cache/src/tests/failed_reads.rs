@@ -40,7 +40,7 @@ impl Device for Failing {
         let range = self.range.lock().clone();
         if offset < range.end
             && range.start < offset + buffer.len() as u64
-            && self.failures_left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok()
+            && self.failures_left.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok()
         {
             return Err(io::Error::new(self.kind, "refused by the test"));
         }

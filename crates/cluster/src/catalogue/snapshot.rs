@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::{ReadTransaction, ReadableDatabase};
+use redb::{ReadTransaction, ReadableDatabase, ReadableTable};
 
 use super::disk::{GuardedDatabase, catch_redb_panic, map_redb_error};
 use super::rows::{self, CatalogueTable, STATE_KEY};
@@ -56,7 +56,7 @@ pub(super) fn mark_of(meta: CatalogueMeta) -> CatalogueMark {
     }
 }
 
-type Range = redb::Range<'static, &'static [u8], &'static [u8]>;
+type Range = redb::OwnedRange<&'static [u8], &'static [u8]>;
 
 /// Serializes a catalogue snapshot in chunks. Does blocking I/O, so it must not run on a runtime thread. The database cannot reuse the
 /// snapshot's pages while the writer exists.
@@ -147,7 +147,7 @@ impl SnapshotWriter {
 
     fn start_table(&mut self, table: CatalogueTable) -> Result<(), ClusterError> {
         let db_table = self.txn.open_table(table.definition()).map_err(map_redb_error("read"))?;
-        self.rows = Some((table, db_table.range::<&[u8]>(..).map_err(map_redb_error("read"))?));
+        self.rows = Some((table, db_table.range_owned(..).map_err(map_redb_error("read"))?));
         Ok(())
     }
 

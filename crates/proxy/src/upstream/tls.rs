@@ -30,7 +30,7 @@ pub fn tls_config(
     routes: &[RouteSettings],
     members_use_tls: bool,
 ) -> Result<Arc<ClientConfig>, CertificatesError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(CertificatesError)?;
@@ -70,7 +70,7 @@ pub fn route_tls(
     let digest = |certificates: &[CertificateDer<'_>]| {
         HEXLOWER.encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
     };
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let verifier = build_verifier(authorities, provider.clone()).map_err(|error| {
         format!("the trusted certificates cannot be read ({error}); check ca_file, or install the package ca-certificates")
     })?;
@@ -116,4 +116,13 @@ fn build_verifier(
     };
     let listed_certificates = [read_ssl_cert_file().as_slice(), extra_roots].concat();
     Ok(AllowlistCertVerifier::for_origins(Arc::new(system_verifier), listed_certificates))
+}
+
+/// The algorithms of all connections to origins.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but the program links it anyway for its digests"
+)]
+pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }

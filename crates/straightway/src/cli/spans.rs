@@ -31,7 +31,7 @@ where
     }
     // Install `ring` as the process's default TLS provider, which the exporter's HTTP client uses. An error only means that a provider is
     // already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crate::crypto::crypto_provider().install_default();
     let exporter = match opentelemetry_otlp::SpanExporter::builder().with_http().build() {
         Ok(exporter) => exporter,
         Err(error) => {

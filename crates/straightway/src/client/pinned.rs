@@ -3,17 +3,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls_platform_verifier::Verifier;
 
 use crate::config::pem;
+use crate::crypto::crypto_provider;
 
 /// Builds a TLS configuration that accepts a server if it has the private key of a certificate in `file`, or if the system trusts it.
 pub(super) fn pinned_tls_config(file: &Path) -> Result<ClientConfig, String> {
     let chain = pem::read_chain(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let verifier =
         PinnedCertVerifier { chain, algorithms: provider.signature_verification_algorithms };
     Ok(ClientConfig::builder_with_provider(provider)
@@ -44,7 +45,7 @@ impl ServerCertVerifier for PinnedCertVerifier {
         }
         // Fall back to the system's trust store. The node may be serving another certificate because the file was just renewed, or because
         // a command-line flag gave the node a different file.
-        let system_verifier = Verifier::new(Arc::new(ring::default_provider()))
+        let system_verifier = Verifier::new(Arc::new(crypto_provider()))
             .map_err(|_| CertificateError::UnknownIssuer)?;
         system_verifier.verify_server_cert(
             end_entity,

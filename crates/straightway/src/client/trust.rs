@@ -3,16 +3,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt;
 use straightway_proxy::AllowlistCertVerifier;
 
 use crate::config::pem;
+use crate::crypto::crypto_provider;
 
 /// Builds a TLS configuration that trusts the certificates in `ca_file`, or the system's root certificates if `ca_file` is `None`.
 pub(super) fn build_tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
@@ -70,7 +70,7 @@ mod tests {
         let listed = pem::read_certificates(&folder.join(trusted)).expect("a certificate");
         let mut roots = RootCertStore::empty();
         roots.add(listed[0].clone()).expect("a root");
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
         let verifier =
             AllowlistCertVerifier::for_nodes(authorities.build().expect("a verifier"), listed);

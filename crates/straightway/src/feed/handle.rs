@@ -219,7 +219,7 @@ impl Feed {
         let max_streams = self.shared.limits.max_streams as u64;
         let try_increment = |in_use: u64| (in_use < max_streams).then_some(in_use + 1);
         let streams = &self.shared.counters.open_streams;
-        if streams.fetch_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
+        if streams.try_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
             count(&self.shared.counters.refused_streams, 1);
             return None;
         }

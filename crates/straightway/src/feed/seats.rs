@@ -62,7 +62,7 @@ impl SubscriberLimiter {
     /// Reserves capacity for a subscriber from `address`. Returns `None` if a subscriber limit is reached.
     pub(super) fn reserve(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberPermit> {
         let try_increment = |in_use: usize| (in_use < self.limit).then_some(in_use + 1);
-        if self.in_use.fetch_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
+        if self.in_use.try_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
             count(&self.refused, 1);
             return None;
         }

@@ -11,7 +11,6 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use straightway_mirrors::Sha256;
@@ -23,6 +22,7 @@ use super::transport::MAX_ENCRYPTED_BYTES;
 use crate::certificate::ServedCertificate;
 use crate::config::pem;
 use crate::config::settings::TlsPaths;
+use crate::crypto::crypto_provider;
 
 /// The name of HTTP/2 in a handshake (ALPN, RFC 7301).
 pub(super) const ALPN_HTTP2: &[u8] = b"h2";
@@ -144,7 +144,7 @@ impl RenewableCertificate {
 
     /// Builds a TLS acceptor that serves this certificate. It offers HTTP/2 unless `http1_only` is set.
     pub(crate) fn acceptor(self: &Arc<Self>, http1_only: bool) -> Result<TlsAcceptor, TlsError> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .map_err(TlsError::Pair)?
             .with_no_client_auth()
@@ -179,7 +179,7 @@ fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {
     };
     let mut chain = pem::read_chain(&paths.cert).map_err(pem_error("certificate", &paths.cert))?;
     let key = pem::read_private_key(&paths.key).map_err(pem_error("private key", &paths.key))?;
-    let pair = |chain| CertifiedKey::from_der(chain, key.clone_key(), &ring::default_provider());
+    let pair = |chain| CertifiedKey::from_der(chain, key.clone_key(), &crypto_provider());
     let pair = match pair(chain.clone()) {
         // Retry with the chain reversed, because some files list the CA first. Clients expect the leaf certificate first.
         Err(rustls::Error::InconsistentKeys(_)) if chain.len() > 1 => {

@@ -213,6 +213,7 @@ fn fixture(name: &str) -> PathBuf {
 async fn handshake(node: &Node) -> (Option<Vec<u8>>, tokio_rustls::client::TlsStream<TcpStream>) {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(fixture("tls-cert.pem")).unwrap()).unwrap();
+    #[expect(deprecated, reason = "the program has no other provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -222,7 +222,7 @@ impl RaftSink for Waits {
 
     fn offer(&self, _: u64, message: Frame) -> Result<Option<Frame>, WireError> {
         use std::sync::atomic::Ordering::Relaxed;
-        let taken = self.0.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(1));
+        let taken = self.0.try_update(Relaxed, Relaxed, |room| room.checked_sub(1));
         Ok(taken.is_err().then_some(message))
     }
 }

@@ -31,7 +31,7 @@ impl Breakpoint {
     /// Counts an event. The last one waits for the release.
     pub(crate) async fn count(&self) {
         let count_down = |left: u32| left.checked_sub(1);
-        if self.events_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count_down) == Ok(1) {
+        if self.events_left.try_update(Ordering::SeqCst, Ordering::SeqCst, count_down) == Ok(1) {
             self.is_hit.send_replace(true);
             self.released().await;
         }

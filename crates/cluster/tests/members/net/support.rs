@@ -104,7 +104,7 @@ impl JoinService for Door {
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>> {
         Box::pin(async move {
             let less = |left: u64| left.checked_sub(1);
-            if self.not_now.fetch_update(Ordering::SeqCst, Ordering::SeqCst, less).is_ok() {
+            if self.not_now.try_update(Ordering::SeqCst, Ordering::SeqCst, less).is_ok() {
                 return Err(JoinRefusal::NotNow("there is no leader".to_owned()));
             }
             if self.used.swap(true, Ordering::SeqCst) {

@@ -103,7 +103,7 @@ impl<V: CacheableResult> Default for ResultCache<V> {
     fn default() -> Self {
         Self {
             hasher: RandomState::new(),
-            results: Cache::with_weighter(1024, MAX_BYTES, ResultWeighter).into(),
+            results: Cache::with_weighter(MAX_BYTES, ResultWeighter).into(),
             locks: BoundedTable::default(),
             compute_permits: Semaphore::new(MAX_CONCURRENT_COMPUTES),
         }

@@ -68,7 +68,7 @@ impl<T, const MAX_BYTES: usize> Default for TableCache<T, MAX_BYTES> {
     fn default() -> Self {
         Self {
             hasher: RandomState::new(),
-            entries: Cache::with_weighter(1024, MAX_BYTES as u64, EntryWeighter).into(),
+            entries: Cache::with_weighter(MAX_BYTES as u64, EntryWeighter).into(),
             locks: BoundedTable::default(),
         }
     }

@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use http::uri::Scheme;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
-use rustls::crypto::ring;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
@@ -21,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use super::mock::*;
 use crate::route::OriginAddress;
 use crate::route::Route;
+use crate::upstream::tls::crypto_provider;
 use crate::upstream::{MemberIdentity, OriginClient, OriginError, tls_config};
 
 const CERTIFICATE: &[u8] = include_bytes!("tls-cert.pem");
@@ -28,7 +28,7 @@ const OTHER_CERTIFICATE: &[u8] = include_bytes!("tls-self-signed.pem");
 const KEY: &[u8] = include_bytes!("tls-key.pem");
 
 fn acceptor() -> Result<TlsAcceptor> {
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(
@@ -64,7 +64,7 @@ fn https(port: u16) -> Result<Route> {
 fn trusting() -> Result<OriginClient> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(CERTIFICATE)?)?;
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
@@ -163,9 +163,9 @@ fn member(id: u64, answers: Vec<&'static [u8]>) -> Arc<Member> {
 
 /// A server that shows a certificate and signs with [`KEY`]. It answers one request on each connection.
 async fn showing(certificate: &[u8]) -> Result<Route> {
-    let key = ring::sign::any_supported_type(&PrivateKeyDer::from_pem_slice(KEY)?)?;
+    let key = rustls::crypto::ring::sign::any_supported_type(&PrivateKeyDer::from_pem_slice(KEY)?)?;
     let pair = CertifiedKey::new(vec![CertificateDer::from_pem_slice(certificate)?], key);
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode, Uri};
 use http_body_util::BodyExt as _;
-use rustls::crypto::ring;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
@@ -16,6 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::mock::*;
 use crate::route::{OutgoingProxy, Route};
+use crate::upstream::tls::crypto_provider;
 use crate::upstream::{OriginError, route_tls};
 
 fn identity() -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
@@ -29,7 +29,7 @@ async fn telling(is_proxy: bool) -> Result<u16> {
     let (chain, key) = identity()?;
     let mut roots = RootCertStore::empty();
     roots.add(chain[0].clone())?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
