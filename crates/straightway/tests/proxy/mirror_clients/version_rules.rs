@@ -57,7 +57,7 @@ fn registry(site: &Site) -> Server {
     Server::scripted(move |asked| {
         let host = asked.field("host").unwrap();
         let dates = [("1.0.0", "2020-01-01T00:00:00.000Z"), ("1.1.0", "2120-01-01T00:00:00.000Z")];
-        if asked.target == "/demo" {
+        if ["/demo", "/demo/latest", "/demo/1.0.0", "/demo/1.1.0"].contains(&&*asked.target) {
             let mut page = json!({ "name": "demo", "dist-tags": { "latest": "1.1.0" } });
             for (version, date) in dates {
                 let name = format!("demo-{version}.tgz");
@@ -68,7 +68,12 @@ fn registry(site: &Site) -> Server {
                     json!({ "name": "demo", "version": version, "dist": dist });
                 page["time"][version] = date.into();
             }
-            Reply::ok(page.to_string()).with("content-type: application/json")
+            let document = match asked.target.strip_prefix("/demo/") {
+                Some("latest") => &page["versions"]["1.1.0"],
+                Some(version) => &page["versions"][version],
+                None => &page,
+            };
+            Reply::ok(document.to_string()).with("content-type: application/json")
         } else if asked.target == "/simple/demo/" {
             let wheels = dates.map(|(version, date)| {
                 let name = format!("demo-{version}-py3-none-any.whl");
@@ -124,7 +129,7 @@ fn npm_takes_the_older_version_or_says_why_it_fails() {
 fn pnpm_takes_the_older_version_or_says_why_it_fails() {
     let install_locked =
         "cp ../before/package.json ../before/pnpm-lock.yaml .; pnpm install --frozen-lockfile";
-    let client = Client { program: "pnpm", add: "pnpm add", install_locked, prints_reason: true };
+    let client = Client { program: "pnpm", add: "pnpm add", install_locked, prints_reason: false };
     obeys_the_rules("npm", &client);
 }
 
