@@ -18,6 +18,6 @@ impl ProxySlot {
     }
 
     pub(crate) fn routes(&self) -> Arc<Routes> {
-        self.get().map(|proxy| proxy.routes.load_full()).unwrap_or_default()
+        self.get().map_or_default(|proxy| proxy.routes.load_full())
     }
 }

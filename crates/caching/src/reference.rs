@@ -22,7 +22,7 @@ pub fn resolve_reference(target: &Uri, reference: &[u8]) -> Option<Uri> {
     if has_scheme(&text) || text.starts_with("//") {
         let url = if has_scheme(&text) { text } else { format!("{}:{text}", target.scheme_str()?) };
         let url = url.parse::<Uri>().ok().filter(|url| url.scheme().is_some())?;
-        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = url.query().map_or_default(|query| format!("?{query}"));
         return with_path(&url, &format!("{}{query}", url.path()));
     }
     let path = if text.is_empty() {
@@ -88,7 +88,7 @@ fn remove_dot_segments(path_and_query: &str) -> String {
             segments.push("");
         }
     }
-    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+    let query = query.map_or_default(|query| format!("?{query}"));
     format!("/{}{query}", segments.join("/"))
 }
 

@@ -248,7 +248,7 @@ impl<T: WireType> Envelope<T> {
             }
         };
         let text = |text: &rkyv::string::ArchivedString| text.as_str().to_owned();
-        let id = extension.map(|extension| text(&extension.id)).unwrap_or_default();
+        let id = extension.map_or_default(|extension| text(&extension.id));
         let source = extension.and_then(|extension| extension.source.as_ref()).map(text);
         let destination = extension.and_then(|extension| extension.destination.as_ref()).map(text);
         let metadata = MessageMetadata {

@@ -103,7 +103,7 @@ impl TagChange {
             (None, true) => "would remove",
             (None, false) => "removed",
         };
-        let to = self.to.as_ref().map(|to| format!(" to {}", short(to))).unwrap_or_default();
+        let to = self.to.as_ref().map_or_default(|to| format!(" to {}", short(to)));
         format!("{verb} the tag {} of {} from {}{to}", self.tag, self.name, short(&self.from))
     }
 

@@ -81,7 +81,7 @@ impl ServiceEntry {
 
 /// Parses `entry` into its JSON fields. Returns an empty map for `None`.
 pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> JsonFields {
-    entry.map(ServiceEntry::fields).unwrap_or_default()
+    entry.map_or_default(ServiceEntry::fields)
 }
 
 /// Recursively strips credentials and signatures from all URLs in `value`. The JSON parser's depth limit bounds the recursion.

@@ -119,7 +119,7 @@ impl Proxy {
     }
 
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
-        self.cache.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
+        self.cache.record_source().map_or_default(|source| source.mirror_keys(routes))
     }
 
     /// The fast path for a `GET` or `HEAD` request that has no body. Looks in this thread's table of fresh, recently used responses. On a

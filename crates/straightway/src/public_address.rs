@@ -19,7 +19,7 @@ pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option
     }
     let is_https = node.url.starts_with("https:");
     let certificate = node.certificate.as_ref().filter(|_| is_https);
-    let certificate_names = certificate.map(ServedCertificate::names).unwrap_or_default();
+    let certificate_names = certificate.map_or_default(ServedCertificate::names);
     let is_exposed = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
     let certificate_names =
         if is_exposed { prefer_non_loopback(certificate_names) } else { certificate_names };
@@ -36,7 +36,7 @@ pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option
 /// Returns each `HOST` and `HOST:PORT` by which clients may know the node, as far as its settings and its certificate tell.
 pub(crate) fn known_addresses(node: &NodeState) -> Vec<String> {
     let settings = &node.request_settings;
-    let mut hosts = node.certificate.as_ref().map(ServedCertificate::names).unwrap_or_default();
+    let mut hosts = node.certificate.as_ref().map_or_default(ServedCertificate::names);
     hosts.extend(settings.hosts.iter().map(|host| host.as_str().to_owned()));
     if let Some(proxy) = node.proxy() {
         let routes = proxy.routes.load();

@@ -228,7 +228,7 @@ impl NodeState {
 
     /// Returns the protocols (such as Bazel or `--web`) enabled for the uploaded object under `key`.
     pub(crate) fn protocols_for(&self, key: &str) -> EnabledProtocols {
-        self.protocols().map(|protocols| protocols.for_key(key)).unwrap_or_default()
+        self.protocols().map_or_default(|protocols| protocols.for_key(key))
     }
 
     /// Returns the caching proxy, or `None` if no route with an origin has been configured since startup.

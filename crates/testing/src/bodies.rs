@@ -23,7 +23,7 @@ impl DescribedBody {
         let front = u128::from(self.name_hash) << 96 | u128::from(self.version) << 64;
         let mut bytes = vec![0; (skipped + len).next_multiple_of(RECORD)];
         let offsets = (offset - skipped as u64..).step_by(RECORD);
-        for (record, at) in bytes.chunks_exact_mut(RECORD).zip(offsets) {
+        for (record, at) in bytes.as_chunks_mut::<RECORD>().0.iter_mut().zip(offsets) {
             record.copy_from_slice(&(front | u128::from(at)).to_be_bytes());
         }
         bytes.drain(..skipped);

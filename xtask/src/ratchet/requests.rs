@@ -112,7 +112,7 @@ impl Clients {
             self.plain.get_mut().write_all(&request)?;
             &mut self.plain
         };
-        let (status, fields) = read_head(&mut &mut *answers)?;
+        let (status, fields) = read_head(answers)?;
         let len = field(&fields, "content-length").and_then(|len| len.parse().ok());
         let mut received = vec![0; len.unwrap_or(0)];
         answers.read_exact(&mut received)?;

@@ -16,7 +16,7 @@ pub(super) fn within<T: Send + 'static>(
 /// Kills all processes below `root`. A process group would not do, because nextest gives each test its own.
 pub(super) fn kill_descendants(root: u32) {
     let listed = Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid="]).output();
-    let listed = listed.map(|output| output.stdout).unwrap_or_default();
+    let listed = listed.map_or_default(|output| output.stdout);
     let numbers: Vec<u32> =
         String::from_utf8_lossy(&listed).split_whitespace().flat_map(str::parse).collect();
     let mut parents = vec![root];

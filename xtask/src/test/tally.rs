@@ -92,11 +92,10 @@ impl Tally {
         };
         let stderr = child.stderr.take();
         let errors = std::thread::spawn(move || {
-            stderr.map(|pipe| output::follow(pipe, std::io::stderr())).unwrap_or_default()
+            stderr.map_or_default(|pipe| output::follow(pipe, std::io::stderr()))
         });
         let stdout = child.stdout.take();
-        let mut seen =
-            stdout.map(|pipe| output::follow(pipe, std::io::stdout())).unwrap_or_default();
+        let mut seen = stdout.map_or_default(|pipe| output::follow(pipe, std::io::stdout()));
         seen.add(errors.join().unwrap_or_default());
         self.take(name, seen, child.wait().is_ok_and(|status| status.success()), bare);
     }

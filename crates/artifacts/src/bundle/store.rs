@@ -351,7 +351,7 @@ impl BundleStore {
     }
 
     fn destinations(&self, blob: &BundleBlob) -> &[ImportDestination] {
-        self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default()
+        self.bodies.get(&blob.hex).map_or_default(Vec::as_slice)
     }
 
     /// Returns `destinations` from the first one on that lacks an intact copy.

@@ -43,7 +43,7 @@ impl Choices {
         let routes = self.proxy.routes();
         let mirror =
             routes.choose(&query.host, path).ok().flatten().and_then(|route| mirror_of(route));
-        Ok(mirror.map(|mirror| choices_at(&self.ledger.read(), &mirror, &name)).unwrap_or_default())
+        Ok(mirror.map_or_default(|mirror| choices_at(&self.ledger.read(), &mirror, &name)))
     }
 
     /// Handles `POST /api/choices`. For each model in `names`, marks the files that are neither stored nor kept as deliberately omitted, so

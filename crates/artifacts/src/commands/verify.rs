@@ -392,7 +392,7 @@ impl Verification {
 
     fn file_reports(&self, before: &Artifact, after: Option<&Artifact>) -> Vec<VerifiedFile> {
         let earlier: HashMap<_, _> = before.files.iter().map(|file| (&file.name, file)).collect();
-        let current_files = after.map(|after| &after.files[..]).unwrap_or_default();
+        let current_files = after.map_or_default(|after| &after.files[..]);
         let listed_names: HashSet<_> = current_files.iter().map(|file| &file.name).collect();
         // Include the files that are no longer listed. If a package is not kept, a dropped file vanishes from its listing instead of
         // showing as missing.
@@ -416,9 +416,9 @@ impl Verification {
                 digest: file.digest.as_ref().or(earlier.digest.as_ref()).map(ToString::to_string),
                 state: CheckState::from_presence(earlier.missing.is_none(), is_complete)
                     .max(history.map_or(default_state, StemHistory::state)),
-                damaged_on: history
-                    .map(|history| &history.first.damaged_members | &history.last.damaged_members)
-                    .unwrap_or_default(),
+                damaged_on: history.map_or_default(|history| {
+                    &history.first.damaged_members | &history.last.damaged_members
+                }),
             }
         };
         reported_files.map(judge).collect()

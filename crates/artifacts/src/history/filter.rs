@@ -86,7 +86,7 @@ impl HistoryFilter {
 
 fn key_of(input: &str, routes: &Routes) -> Option<String> {
     let url: Uri = input.parse().ok()?;
-    let host = url.authority().map(ToString::to_string).unwrap_or_default();
+    let host = url.authority().map_or_default(ToString::to_string);
     Some(KeepablePath::new(routes, &host, url.path_and_query()?.as_str())?.stem())
 }
 

@@ -61,7 +61,7 @@ impl ModelCard {
             }
             let recorded_description =
                 model.records.iter().find_map(|record| record.description.as_ref());
-            let mut card = recorded_description.map(Self::from_description).unwrap_or_default();
+            let mut card = recorded_description.map_or_default(Self::from_description);
             if !card.is_complete() {
                 card = card.or(card_from_descriptions(&holders, &site, model, is_admin).await);
             }

@@ -80,7 +80,7 @@ impl LossSearch<'_> {
     }
 
     fn keys_of(&self, path: &KeptRepositoryPath) -> &[&StoredKey] {
-        self.keys.get(path.key.url()).map(Vec::as_slice).unwrap_or_default()
+        self.keys.get(path.key.url()).map_or_default(Vec::as_slice)
     }
 
     fn has_trace(&self, path: &KeptRepositoryPath) -> bool {

@@ -308,7 +308,7 @@ impl RemovalPlanner<'_> {
             self.spare(key);
         }
         let spared_tags =
-            version.map(|named| tags_of_others(repository, &to_remove, named)).unwrap_or_default();
+            version.map_or_default(|named| tags_of_others(repository, &to_remove, named));
         let recorded_urls = if is_selected {
             self.add_records(repository, &to_remove, &to_retain, &spared_tags)
         } else {

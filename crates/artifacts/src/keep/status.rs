@@ -124,6 +124,6 @@ impl KeepStatus {
     }
 
     fn all_shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {
-        self.replicator.as_ref().map(|replicator| replicator.shortages()).unwrap_or_default()
+        self.replicator.as_ref().map_or_default(|replicator| replicator.shortages())
     }
 }

@@ -117,8 +117,7 @@ impl EntryReader {
         offset: u64,
         final_part: &[u8],
     ) -> Result<Box<Change>, EntryError> {
-        let parts =
-            self.staged_index(change_id).map(|index| self.take_staged(index)).unwrap_or_default();
+        let parts = self.staged_index(change_id).map_or_default(|index| self.take_staged(index));
         let mut json = Vec::new();
         for (offset, part) in
             parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, final_part)])

@@ -88,7 +88,7 @@ pub(crate) fn unlisted_warning<'a>(
     });
     let first = unlisted.next()?;
     let note = first.kind.family().plain_files()?.unlisted_note();
-    let note = note.map(|note| format!(". {note}")).unwrap_or_default();
+    let note = note.map_or_default(|note| format!(". {note}"));
     let first = first.name();
     let others = match unlisted.count() {
         0 => String::new(),

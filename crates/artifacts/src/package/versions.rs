@@ -139,7 +139,7 @@ fn page_heads<'a>(
     else {
         return Arc::default();
     };
-    let usual_page = kind.page_of(&repository.name).map(|page| page.path).unwrap_or_default();
+    let usual_page = kind.page_of(&repository.name).map_or_default(|page| page.path);
     let usual_page = format!("{}{usual_page}", kind.index_folder().unwrap_or_default());
     let plain = |path: &str| path.to_ascii_lowercase().replace("%2f", "/").replace("%40", "@");
     let mut pages = Vec::new();

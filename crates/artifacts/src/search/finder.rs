@@ -101,7 +101,7 @@ impl Finder {
         let kind = input
             .split_once(':')
             .and_then(|(kind, _)| ArtifactName::parse_prefix(&format!("{kind}:")).ok());
-        let kinds = self.proxy.get().map(|proxy| proxy.routes.load().kinds()).unwrap_or_default();
+        let kinds = self.proxy.get().map_or_default(|proxy| proxy.routes.load().kinds());
         if !kind.is_some_and(|name| kinds.contains(&name.kind)) {
             return Ok(None);
         }

@@ -40,7 +40,7 @@ impl NodeHoldings {
 
 impl Holdings for NodeHoldings {
     fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion> {
-        self.kept_versions.as_ref().map(|kept| kept.candidates_for(name)).unwrap_or_default()
+        self.kept_versions.as_ref().map_or_default(|kept| kept.candidates_for(name))
     }
 
     fn recorded(&self, name: &ArtifactName) -> Vec<String> {

@@ -102,7 +102,7 @@ async fn query_member(
     request: &CacheQuery,
     timeout: Duration,
 ) -> Result<CacheQueryResponse, MissingMember> {
-    let name = cluster.member(id).map(|member| member.name).unwrap_or_default();
+    let name = cluster.member(id).map_or_default(|member| member.name);
     let reason = match cluster.call(id, MemberCall::Inventory(request.clone()), timeout).await {
         Ok(MemberAnswer::Inventory(response)) => return Ok(response),
         Ok(_) => "it has answered another call".to_owned(),

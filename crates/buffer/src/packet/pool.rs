@@ -227,7 +227,7 @@ pub struct PacketBuffer(Option<Box<BytesMut>>);
 impl PacketBuffer {
     /// Takes out the [`BytesMut`], which then does not return to the pool.
     pub fn into_inner(mut self) -> BytesMut {
-        self.0.take().map(|boxed| *boxed).unwrap_or_default()
+        self.0.take().map_or_default(|boxed| *boxed)
     }
 
     /// Appends formatted text. This inherent method lets `write!` work unambiguously, whether [`fmt::Write`], [`io::Write`] or both are in

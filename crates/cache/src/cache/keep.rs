@@ -94,7 +94,7 @@ impl RawDiskCache {
     /// Lists the unexpired keeps (named entries that protect objects from eviction), sorted by name. Never waits for the disk.
     #[doc(hidden)]
     pub fn keeps(&self) -> Vec<KeepSummary> {
-        self.engine().catalog.keep_table().map(|table| table.summaries()).unwrap_or_default()
+        self.engine().catalog.keep_table().map_or_default(|table| table.summaries())
     }
 
     /// Returns the time until which `key` is protected from eviction, or `None` if it is not protected. If several keeps cover the key, the

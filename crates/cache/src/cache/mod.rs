@@ -516,7 +516,7 @@ impl RawDiskCache {
     /// Returns the tracker of pending disk operations, which detects a stalled disk.
     #[doc(hidden)]
     pub fn disk_watch(&self) -> DiskWatch {
-        self.engine().disk.device.file().map(|file| file.watch.clone()).unwrap_or_default()
+        self.engine().disk.device.file().map_or_default(|file| file.watch.clone())
     }
 
     /// Starts an empty write if the disk is idle, so that [`Self::disk_watch`] notices a frozen file system. Does not wait.

@@ -46,7 +46,7 @@ impl FoundDisk {
     }
 
     pub(super) fn stamp(&self) -> DiskProgress {
-        self.roster.as_ref().map(|roster| roster.stamp).unwrap_or_default()
+        self.roster.as_ref().map_or_default(|roster| roster.stamp)
     }
 
     pub(super) fn has_objects(&self) -> bool {

@@ -73,7 +73,7 @@ impl<'a> Evacuator<'a> {
                 if segment_eviction.kept_hashes.contains(hash) { kind.to_kept() } else { kind };
             let twin = twins.get(hash);
             let avoided =
-                twin.map(|twin| surroundings(self.catalog, twin, &moved_twins)).unwrap_or_default();
+                twin.map_or_default(|twin| surroundings(self.catalog, twin, &moved_twins));
             match self.copy(segment, kind, (*hash, *location), is_compaction, avoided) {
                 Ok(Some(copy)) => {
                     moved_twins.extend(twin.map(|_| (*hash, copy.to)));

@@ -92,7 +92,7 @@ impl NameBlockBuilder {
         self.end_block();
         tables.end_block();
         self.bytes.extend_from_slice(&tables.bytes);
-        for (index, block) in self.bytes.chunks_exact_mut(BLOCK).enumerate() {
+        for (index, block) in self.bytes.as_chunks_mut::<BLOCK>().0.iter_mut().enumerate() {
             let used_len = [block[USED_LEN_OFFSET], block[USED_LEN_OFFSET + 1]];
             let mut header = FieldWriter::new(&mut block[CHECKSUM_BYTES..HEADER_BYTES]);
             header.u64(block_address(blob, index));

@@ -86,7 +86,7 @@ impl SortedRun {
         if !bytes.is_empty() {
             self.recent_reads.read(blobs, blob, part.counts.data * BLOCK, &mut bytes)?;
         }
-        for (table, bytes) in bytes.chunks_exact(BLOCK).enumerate() {
+        for (table, bytes) in bytes.as_chunks::<BLOCK>().0.iter().enumerate() {
             let (_, mut names) = block::open(bytes, block_address(blob, part.counts.data + table))?;
             while names.next(bytes, &mut name)? {
                 if name.as_slice() > from {

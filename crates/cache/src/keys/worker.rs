@@ -267,7 +267,7 @@ impl<'a> KeyIndexWorker<'a> {
         let ActiveMerge { inputs, cursor, mut writer, dropped_names, is_full_merge } = active_merge;
         let run = writer.finish(self.blobs).inspect_err(|_| self.abandon(&mut writer))?;
         drop(cursor);
-        let size = run.as_ref().map(|run| run.size).unwrap_or_default();
+        let size = run.as_ref().map_or_default(|run| run.size);
         let needs_rebuild = has_stale_tags(size, self.objects.count());
         self.has_unsynced_removals |= dropped_names > 0;
         if is_full_merge {

@@ -91,7 +91,7 @@ impl ReadContext {
         }
         if object.meta().is_expired(self.catalog.clock.now_ms()) {
             if object.description().extras.outlives_expiry {
-                return Ok(Some(object).filter(|_| include_expired));
+                return Ok(include_expired.then_some(object));
             }
             self.catalog.drop_unusable(object.description(), location, Removal::Expired);
             return Ok(None);

@@ -319,8 +319,7 @@ impl KeepTable {
     /// Updates the total disk space and index entries reserved by keeps, when one reservation changes from `old` to `new` bytes. `None`
     /// means no reservation.
     fn replace_claim(&mut self, old: Option<u64>, new: Option<u64>, limits: &KeepLimits) {
-        let [old, new] =
-            [old, new].map(|len| len.map(|len| limits.footprint(len)).unwrap_or_default());
+        let [old, new] = [old, new].map(|len| len.map_or_default(|len| limits.footprint(len)));
         self.claimed_bytes += u128::from(new.bytes);
         self.claimed_bytes -= u128::from(old.bytes);
         self.claimed_entries += u128::from(new.entries);

@@ -113,8 +113,7 @@ impl KeepRecords {
         self.used_slots.insert((ENDED_EXPIRY_MS, slot));
         self.next_sequence += 1;
         let avoided = twin_of(&old_table, &keep.name)
-            .map(|twin| surroundings(catalog, &twin, &HashMap::new()))
-            .unwrap_or_default();
+            .map_or_default(|twin| surroundings(catalog, &twin, &HashMap::new()));
         let write_result = write_slot(writes, slot, &keep.encode(entry.sequence), &avoided);
         if write_result.is_ok() {
             self.mark_written(&entry, replaced_keep.as_deref());

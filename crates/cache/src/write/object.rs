@@ -392,8 +392,7 @@ impl ObjectWriter {
         let part_writer = match &mut self.part_writer {
             Some(part_writer) => part_writer,
             none => {
-                let progress =
-                    self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
+                let progress = self.reporter.as_ref().map_or_default(|reporter| reporter.0.clone());
                 let generation = self.upload.generation;
                 let part_writer = PartWriter::new(&self.writes, self.hash, generation, progress)?;
                 let is_kept = self.writes.catalog.kept_until(&self.key).is_some();

@@ -105,7 +105,7 @@ impl ZeroCopySystem {
         registration.check::<T>().map_err(CodecError::SerializationFailed)?;
         let label = registration.label;
         let record = self.optimizer.registered_record(registration);
-        let plan = record.as_ref().map(|record| record.plan).unwrap_or_default();
+        let plan = record.as_ref().map_or_default(|record| record.plan);
         let started = record.as_ref().and_then(|record| record.start_timing());
         let allocate = |len| allocate(&self.pool, plan, len);
         let (encoding, mut message) = match peer.encoding() {
@@ -142,11 +142,8 @@ impl ZeroCopySystem {
     ) -> Result<(Encoding, Vec<u8>), CodecError> {
         let registration = self.registry.require(type_name).map_err(CodecError::serialization)?;
         registration.check::<T>().map_err(CodecError::SerializationFailed)?;
-        let plan = self
-            .optimizer
-            .record(&registration.info.name)
-            .map(|record| record.plan)
-            .unwrap_or_default();
+        let plan =
+            self.optimizer.record(&registration.info.name).map_or_default(|record| record.plan);
         let Some(ttl) = plan.keep_for else { return self.encode(type_name, value, peer) };
         let Registration { label, archived, .. } = *registration;
         let key = MessageKey { key, label, archived, encoding: peer.encoding(), plan };

@@ -40,8 +40,7 @@ impl PendingHistoryEntry {
     /// Writes the command's entries to the audit history. Call this after the command has run.
     pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: ChangeStamp, change: ChangeId) {
         let ChangeStamp { time_ms, token, client, note, .. } = stamp;
-        let HistoryNote { target, items, label_changes } =
-            note.map(|note| *note).unwrap_or_default();
+        let HistoryNote { target, items, label_changes } = note.map_or_default(|note| *note);
         self.restore_name_case(catalog);
         for item in items {
             self.item(item.name).tags.extend(item.tags);

@@ -96,8 +96,7 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEndpoints]) -> V
             root: root.cloned().unwrap_or(new_root),
             path: predecessor.and_then(|address| address.key_path.clone()).unwrap_or(new_path),
             former_paths: predecessor
-                .map(|address| address.former_paths_after_move(&route.path))
-                .unwrap_or_default(),
+                .map_or_default(|address| address.former_paths_after_move(&route.path)),
         }
     };
     routes.iter().zip(&assignments).map(keys_of).collect()

@@ -167,7 +167,7 @@ impl InstallPlan {
     /// Counts `item` and its neighbours as confirmed, if they have just become so.
     fn confirm_around(&mut self, item: &InstallItem) {
         let key = self.hasher.hash_one(item);
-        let neighbours = self.items.get(&key).map(|state| state.neighbours).unwrap_or_default();
+        let neighbours = self.items.get(&key).map_or_default(|state| state.neighbours);
         for key in neighbours.into_iter().flatten().chain([key]) {
             let is_requested = |key| self.items.get(key).is_some_and(|state| state.is_requested);
             let confirms = self.items.get(&key).is_some_and(|state| {

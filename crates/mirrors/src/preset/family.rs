@@ -161,7 +161,7 @@ impl Family {
 
     /// See [`PackageKind::index_paths`].
     pub fn index_paths(self, path: &str) -> Vec<IndexPath> {
-        self.package().map(|kind| kind.index_paths(path)).unwrap_or_default()
+        self.package().map_or_default(|kind| kind.index_paths(path))
     }
 
     /// See [`PackageKind::index_reader`].

@@ -47,8 +47,8 @@ pub(crate) fn located(name: &str, origin: &str, target: &str) -> String {
         .split_once('?')
         .map_or((target, None), |(requested, query)| (requested, Some(query)));
     let place = preset(name).locate(requested, query, Origin { host, path });
-    let host = place.host.map(|host| host + " ").unwrap_or_default();
-    let query = place.query.map(|query| format!("?{query}")).unwrap_or_default();
+    let host = place.host.map_or_default(|host| host + " ");
+    let query = place.query.map_or_default(|query| format!("?{query}"));
     format!("{host}{}{query}", place.path)
 }
 

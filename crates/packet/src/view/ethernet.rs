@@ -133,7 +133,7 @@ impl<'a> Ethernet<'a> {
         let first = EtherType(be16(self.header, 12));
         let tags = self.tags;
         let mut kind = first;
-        tags.chunks_exact(4).map(move |tag| {
+        tags.as_chunks::<4>().0.iter().map(move |tag| {
             let read = VlanTag::read(kind, be16(tag, 0));
             kind = EtherType(be16(tag, 2));
             read

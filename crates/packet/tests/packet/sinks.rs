@@ -87,6 +87,7 @@ fn all_that_coerces_to_a_bytes_mut_is_taken() {
     let mut buffer = cell.into_inner();
     let mut borrowed = &mut buffer;
     udp().build_into(b"", borrowed).unwrap();
+    #[expect(clippy::mut_mut, reason = "this sink has to compile too")]
     udp().build_into(b"", &mut borrowed).unwrap();
     let pointer: Build = UdpPacketBuilder::build_into;
     pointer(&udp(), b"", borrowed).unwrap();

@@ -252,7 +252,7 @@ impl OriginFetch {
         }
         let validated_responses =
             self.stale.as_ref().filter(|_| self.plan.revalidates() || status.as_u16() >= 400);
-        let validated_responses = validated_responses.map(std::slice::from_ref).unwrap_or_default();
+        let validated_responses = validated_responses.map_or_default(std::slice::from_ref);
         match request.policy().reconcile(
             &request.head(),
             validated_responses,

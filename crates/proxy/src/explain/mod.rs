@@ -146,11 +146,8 @@ impl<'a> RequestExplainer<'a> {
                 finding.reason = Some(Reason::OtherMember);
             }
         }
-        finding.fields = candidate
-            .response
-            .as_ref()
-            .map(|response| response.head.headers().clone())
-            .unwrap_or_default();
+        finding.fields =
+            candidate.response.as_ref().map_or_default(|response| response.head.headers().clone());
         finding.varies_by = varies_by(&candidate);
         finding.was_evicted =
             stored::was_evicted(&self.bodies.store, request, candidate.response.as_ref());

@@ -278,7 +278,7 @@ impl Account<'_> {
             is_enforced,
             has_held_back: known
                 .is_some_and(|known| known.has_held_back && remaining <= known.remaining),
-            in_flight: known.map(|known| known.in_flight.clone()).unwrap_or_default(),
+            in_flight: known.map_or_default(|known| known.in_flight.clone()),
         };
         windows.insert(key, window);
         if windows.len() > MAX_ACCOUNTS
@@ -380,7 +380,7 @@ impl QuotaWindow {
 }
 
 fn first_origin(route: &Route) -> String {
-    route.settings.origins.first().map(OriginAddress::name_in_statistics).unwrap_or_default()
+    route.settings.origins.first().map_or_default(OriginAddress::name_in_statistics)
 }
 
 fn login_key<'a>(origin: &'a str, route: &'a Route) -> (&'a str, Option<&'a [u8]>) {

@@ -105,7 +105,7 @@ impl PackageRules<'_> {
         if !self.may_refuse() {
             return Ok(());
         }
-        let keys = release.version.map(|it| self.preset.version_keys(it)).unwrap_or_default();
+        let keys = release.version.map_or_default(|it| self.preset.version_keys(it));
         let scopes = || [None].into_iter().chain(keys.iter().map(|key| Some(&**key)));
         let refuse = |has_version: bool, rest: String, end| {
             let name = match release.version {
@@ -222,7 +222,7 @@ mod tests {
 
     fn message(rules: &NameRules, kind: &str, name: &str, release: Release<'_>) -> String {
         let rules = rules.of_package(find_preset(kind).unwrap(), name, true);
-        rules.judge(release, 10 * DAY).err().map(|refusal| refusal.message).unwrap_or_default()
+        rules.judge(release, 10 * DAY).err().map_or_default(|refusal| refusal.message)
     }
 
     #[test]

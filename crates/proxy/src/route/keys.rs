@@ -128,7 +128,7 @@ impl Route {
     }
 
     fn host_and_path(&self) -> String {
-        let host = self.settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+        let host = self.settings.host.as_ref().map_or_default(ToString::to_string);
         format!("{host}{}", self.settings.path)
     }
 

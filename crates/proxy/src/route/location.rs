@@ -63,7 +63,7 @@ impl Route {
         } else {
             ""
         };
-        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = url.query().map_or_default(|query| format!("?{query}"));
         // Do not rewrite a URL with query parameters that the route drops. The origin would never receive them, and would redirect again.
         let mut filtered_query = String::new();
         query::push_filtered(

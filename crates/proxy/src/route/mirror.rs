@@ -380,7 +380,7 @@ impl Route {
         place: UpstreamLocation,
         resource: Resource,
     ) -> Option<LocatedResource> {
-        let query = place.query.as_ref().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = place.query.as_ref().map_or_default(|query| format!("?{query}"));
         let Some(host) = &place.host else {
             let uri = format!("{}{}{query}", self.settings.path, place.path).parse().ok()?;
             let root = self.root()?;

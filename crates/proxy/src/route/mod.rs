@@ -506,7 +506,7 @@ fn name_of(settings: &RouteSettings) -> String {
     {
         return about.name.to_owned();
     }
-    let host = settings.host.as_ref().map(HostPattern::to_string).unwrap_or_default();
+    let host = settings.host.as_ref().map_or_default(HostPattern::to_string);
     match (&settings.pattern, settings.path.as_str()) {
         (Some(pattern), path) => {
             format!("{host}{}{}", path.trim_end_matches('/'), pattern.as_str())

@@ -63,7 +63,7 @@ impl Route {
     pub(crate) fn repositories_of_key(&self, key: &str) -> Vec<String> {
         let target = self.split_key(key).map(|(_, rest)| format!("{}{rest}", self.settings.path));
         let target = target.and_then(|target| target.parse().ok());
-        target.map(|target| self.repositories_in(&http::Method::GET, &target)).unwrap_or_default()
+        target.map_or_default(|target| self.repositories_in(&http::Method::GET, &target))
     }
 }
 

@@ -120,7 +120,7 @@ impl Routes {
             let Some((host, rest)) = other.split_key(url) else { return false };
             let settings = &other.settings;
             let path = format!("{}{}", settings.path, rest.split('?').next().unwrap_or(rest));
-            let pattern = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+            let pattern = settings.host.as_ref().map_or_default(ToString::to_string);
             let host = host.filter(|_| settings.mirror.is_none()).map_or(&*pattern, bare_host);
             let first_match =
                 self.all.iter().find(|candidate| candidate.settings.takes(host, &path));
@@ -169,7 +169,7 @@ impl Route {
             self.settings.host.as_ref().filter(|pattern| !pattern.fits(bare_host(node_host)));
         let host = host.map(str::to_owned).or_else(|| pattern.map(ToString::to_string));
         let host = host.filter(|host| !host.eq_ignore_ascii_case(node_host));
-        let base_url = host.map(|host| format!("http://{host}")).unwrap_or_default();
+        let base_url = host.map_or_default(|host| format!("http://{host}"));
         Some(format!("{base_url}{}{rest}", self.settings.path))
     }
 

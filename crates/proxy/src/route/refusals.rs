@@ -280,7 +280,7 @@ impl Route {
         url: &Uri,
     ) -> impl Iterator<Item = UpstreamLocation> {
         let path = self.relative_to_origin(url).and_then(|target| target.split('?').next());
-        let paths = path.map(|path| possible_paths(preset, path)).unwrap_or_default();
+        let paths = path.map_or_default(|path| possible_paths(preset, path));
         paths.into_iter().map(|path| UpstreamLocation { host: None, path, query: None })
     }
 }

@@ -168,7 +168,7 @@ mod tests {
     }
 
     fn id(key: Option<Arc<Credential>>) -> String {
-        key.map(|key| key.access_key_id.clone()).unwrap_or_default()
+        key.map_or_default(|key| key.access_key_id.clone())
     }
 
     #[tokio::test(start_paused = true)]

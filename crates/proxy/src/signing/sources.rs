@@ -86,7 +86,7 @@ fn format_failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let cause = causes.find_map(|cause| cause.downcast_ref::<Error>());
-    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+    let cause = cause.map_or_default(|cause| format!(": {cause}"));
     let message = format!("{error}{cause}").replace(char::is_control, " ");
     format!("{source_gives} no key: {message:.MAX_MESSAGE_CHARS$}")
 }

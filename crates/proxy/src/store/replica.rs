@@ -242,7 +242,7 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     ];
     let mut hasher = Sha256::new().chain_update(numbers.map(u64::to_le_bytes).as_flattened());
     hasher.update(HubRequest::commit_of(headers).unwrap_or_default());
-    hasher.update(validator.map(http::HeaderValue::as_bytes).unwrap_or_default());
+    hasher.update(validator.map_or_default(http::HeaderValue::as_bytes));
     hasher.finalize().first_chunk().copied().map(u64::from_le_bytes)
 }
 

@@ -227,7 +227,7 @@ impl StsClient {
         let (Some(scheme), Some(authority)) = (url.scheme, url.authority) else {
             return Err(OriginError::unreachable("its URL names no server"));
         };
-        head.uri = url.path_and_query.map(Uri::from).unwrap_or_default();
+        head.uri = url.path_and_query.map_or_default(Uri::from);
         head.headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
         head.headers.insert(USER_AGENT, NODE_USER_AGENT);
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();

@@ -248,8 +248,7 @@ impl OriginClient {
         rights: RedirectCredentials<'_>,
         link_range: Option<&HeaderValue>,
     ) -> Result<FollowedResponse, OriginError> {
-        let mut url =
-            response.extensions_mut().remove().map(|RequestedUrl(url)| url).unwrap_or_default();
+        let mut url = response.extensions_mut().remove().map_or_default(|RequestedUrl(url)| url);
         let mut redirects = Vec::new();
         let mut later_redirects = Vec::new();
         let mut is_cross_server = false;

@@ -88,7 +88,7 @@ impl<'a> TokenLogin<'a> {
             self.registry.as_bytes(),
             server.as_deref().unwrap_or_default().as_bytes(),
             self.scope.unwrap_or_default().as_bytes(),
-            credentials.map(HeaderValue::as_bytes).unwrap_or_default(),
+            credentials.map_or_default(HeaderValue::as_bytes),
         ];
         Sha256::digest(parts.join(&b'\n'))
     }

@@ -39,7 +39,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<DiskUsageRes
         if let Some(cluster) = node.cluster() {
             return collect_surveys(cluster, prefix_and_host).await;
         }
-        let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+        let routes = node.proxy().map_or_default(|proxy| proxy.routes.load_full());
         let report =
             survey(node.storage.clone(), routes, prefix_and_host, SurveyScope::All).await?;
         Ok((vec![report], Vec::new()))

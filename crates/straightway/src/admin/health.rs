@@ -254,7 +254,7 @@ impl Health {
         let worst_disk = |count: fn(&CacheStats) -> u64| {
             let worst_disk =
                 signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));
-            worst_disk.map(|disk| disk.path.to_string_lossy()).unwrap_or_default()
+            worst_disk.map_or_default(|disk| disk.path.to_string_lossy())
         };
         let CacheProblemCounts { io_errors, checksum_failures: damaged, index_evictions } =
             signs.error_counts;

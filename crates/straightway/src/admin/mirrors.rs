@@ -11,7 +11,7 @@ use crate::state::NodeState;
 
 pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let url = url_in_query(node, query)?;
-    let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let routes = node.proxy().map_or_default(|proxy| proxy.routes.load_full());
     let routes = reachable_routes(routes.iter().map(|route| &route.settings));
     let mirrors = routes
         .into_iter()

@@ -22,7 +22,7 @@ type RankingFn = fn(&UrlCounts) -> u64;
 /// Handles `/api/top`.
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let (measure, limit, prefix) = parse(query)?;
-    let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let routes = node.proxy().map_or_default(|proxy| proxy.routes.load_full());
     let name = parse_name_unless_key(node, &prefix, true).await?;
     let name = name
         .map(|name| NameFilter { mirrors: MirrorPrefixes::from_routes(&routes, name.kind), name });

@@ -156,7 +156,7 @@ impl WarmObserver for JobProgress<'_> {
     }
 
     fn fail(&self, error: &WarmError) {
-        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let cause = error.source().map_or_default(|cause| format!(": {cause}"));
         let mut job = self.0.lock();
         job.error = Some(match job.error.take() {
             Some(earlier_errors) if earlier_errors.len() >= MAX_ERROR_BYTES => earlier_errors,

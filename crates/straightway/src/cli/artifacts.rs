@@ -329,8 +329,7 @@ fn request_target(name: &ArtifactName) -> String {
 }
 
 fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
-    let total_suffix =
-        row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
+    let total_suffix = row.bytes.map_or_default(|bytes| format!(" of {}", human_bytes(bytes)));
     let shortage =
         row.shortage.map(|shortage| format!("replicas are missing, because {}", shortage.advice()));
     for (label, text) in [

@@ -236,7 +236,7 @@ async fn request_bundle(
         let body = Full::new(json.into()).map_err(|never| match never {}).boxed_unsync();
         let result =
             client.expect_success(Method::POST, target, target, headers.clone(), Some(body)).await;
-        let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let error = result.as_ref().err().map_or_default(ToString::to_string);
         if error.contains("unknown field `kept`") {
             let message =
                 "the node is too old for --kept; upgrade it, or name the artifacts without --kept";

@@ -74,7 +74,7 @@ pub(super) fn with_overview(program: Command) -> Command {
         let commands = names.split(' ').filter_map(|name| program.find_subcommand(name));
         let mut lines = vec![format!(" {header_style}{heading}:{header_style:#}")];
         lines.extend(commands.map(|command| {
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = command.get_about().map_or_default(ToString::to_string);
             format!("  {literal_style}{:<13}{literal_style:#}{about}", command.get_name())
         }));
         lines.join("\n")

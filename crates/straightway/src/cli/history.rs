@@ -150,7 +150,7 @@ fn notes(list: &ChangeList, name: &str) -> Vec<String> {
     if let Some(purge) = &list.wider_purge {
         let target = purge.target.as_deref().unwrap_or_default();
         let author = purge.token.as_ref().or(purge.client.as_ref());
-        let author_suffix = author.map(|author| format!(" by {author}")).unwrap_or_default();
+        let author_suffix = author.map_or_default(|author| format!(" by {author}"));
         let time = utc_time(purge.time_ms);
         notes.push(format!(
             "the purge of {target}{author_suffix} at {time} UTC may have taken files of {name}"

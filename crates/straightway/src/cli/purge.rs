@@ -101,8 +101,7 @@ impl PurgeArgs {
             has_own_objects &= report["has_own_objects"] != false;
             purged_count += report["purged"].as_u64().unwrap_or(0);
             is_complete &= report["complete"].as_bool().unwrap_or(true);
-            missing_members
-                .add(report.get_mut("missing_members").map(Value::take).unwrap_or_default());
+            missing_members.add(report.get_mut("missing_members").map_or_default(Value::take));
             kept_names.merge(serde_json::from_value(report)?);
         }
         if global.json {

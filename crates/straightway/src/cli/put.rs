@@ -174,7 +174,7 @@ fn key_of(file: &Path) -> Result<String, CommandFailure> {
     if file.as_os_str() == "-" {
         return Err(value_error("KEY", "standard input has no name; give a KEY"));
     }
-    Ok(file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default())
+    Ok(file.file_name().map_or_default(|name| name.to_string_lossy().into_owned()))
 }
 
 fn value_error(key: &'static str, message: &str) -> CommandFailure {

@@ -233,7 +233,7 @@ impl Client {
     pub(crate) fn path_of(&self, url: &Uri) -> Option<String> {
         let is_at_node = url.host()?.eq_ignore_ascii_case(self.base_url.host()?)
             && port_of(url) == port_of(&self.base_url);
-        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = url.query().map_or_default(|query| format!("?{query}"));
         is_at_node.then(|| format!("{}{query}", url.path()))
     }
 
@@ -392,7 +392,7 @@ impl Client {
 
     /// Opens a connection. Also returns the authority for the `Host` header.
     pub(super) async fn open(&self) -> Result<(Pin<Box<dyn ByteStream>>, String), ClientError> {
-        let authority = self.base_url.authority().map(ToString::to_string).unwrap_or_default();
+        let authority = self.base_url.authority().map_or_default(ToString::to_string);
         let connecting = self.connect(&authority);
         let io =
             with_timeout(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await;
@@ -445,7 +445,7 @@ impl Client {
 pub(super) async fn error_from_reply(method: Method, key: &str, response: Reply) -> ClientError {
     let status = response.status;
     let was_token_sent = response.was_token_sent;
-    let note = response.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
+    let note = response.note.as_ref().map_or_default(|note| format!(" ({note})"));
     let mut detail = extract_error_detail(status, &response.text(64 * 1024).await);
     if status == StatusCode::UNAUTHORIZED {
         let reason = if was_token_sent {

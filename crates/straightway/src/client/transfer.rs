@@ -418,7 +418,7 @@ async fn fetch(
     let DownloadProgress { downloaded_len, resumed_len, hasher } = received;
     let sha256 = HEXLOWER.encode(&hasher.finalize());
     let has_digest = resume_state.as_ref().is_none_or(|resume_state| !resume_state.is_of_origin);
-    let etag = resume_state.map(|resume_state| resume_state.etag).unwrap_or_default();
+    let etag = resume_state.map_or_default(|resume_state| resume_state.etag);
     if has_digest && etag.trim_matches('"') != &sha256[..32] {
         return Err(ClientError::Digest {
             key: key.to_owned(),

@@ -39,8 +39,7 @@ fn retention_warning(route: &RouteSettings) -> Option<(&'static str, String)> {
 fn shared_origin_warnings(settings: &Settings) -> Vec<(&'static str, String)> {
     let routes = &settings.live.routing.routes;
     let name_of = |route: &RouteSettings| {
-        route.host.as_ref().map(ToString::to_string).unwrap_or_default()
-            + route.path.as_str().max("/")
+        route.host.as_ref().map_or_default(ToString::to_string) + route.path.as_str().max("/")
     };
     let mut warnings = Vec::new();
     for route in routes.iter().filter(|route| route.cache) {

@@ -22,7 +22,7 @@ pub(crate) fn render(
     let command = MoreOptions::augment_args(ServeOptions::augment_args(Command::new("serve")));
     for setting in command.get_arguments() {
         let Some(name) = setting.get_long().map(|name| name.replace('-', "_")) else { continue };
-        let help = setting.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = setting.get_help().map_or_default(ToString::to_string);
         let (help, default) = match help.split_once(" [default: ") {
             Some((help, default)) => (help, Some(default.trim_end_matches(']'))),
             None => (&*help, None),

@@ -26,8 +26,7 @@ const SEND_BUFFER_BYTES: usize = 128 * 1024;
 impl FeedHub {
     /// Takes the new subscribers from the join queue, and adds their connections to the event loop.
     pub(super) fn accept_subscribers(&mut self) {
-        let joining =
-            self.shared.join_queue.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        let joining = self.shared.join_queue.lock().as_mut().map_or_default(std::mem::take);
         if joining.is_empty() {
             return;
         }

@@ -226,7 +226,7 @@ fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem
     authorize(node, &parts.headers, GuardedAction::Read(path))?;
     let routes = node.proxy().map(|proxy| proxy.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, path).ok()?);
-    let mut aliases = route.map(|route| route.aliases(&parts.uri)).unwrap_or_default();
+    let mut aliases = route.map_or_default(|route| route.aliases(&parts.uri));
     if route.is_some_and(|route| route.ignores_case()) {
         aliases.extend(node.tokens.private_case_variants(&aliases));
     }

@@ -140,7 +140,7 @@ impl Body for RequestBody {
             Self::Empty => SizeHint::with_exact(0),
             Self::Received(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Self::Http1(body) => body.incoming.size_hint(),
-            Self::Http2(body) => body.remaining.map(SizeHint::with_exact).unwrap_or_default(),
+            Self::Http2(body) => body.remaining.map_or_default(SizeHint::with_exact),
         }
     }
 }

@@ -94,7 +94,7 @@ pub(crate) fn with_locator<T>(
     work: impl FnOnce(&IndexLocator<'_>) -> T,
 ) -> T {
     let settings = &node.request_settings;
-    let names = node.certificate.as_ref().map(ServedCertificate::names).unwrap_or_default();
+    let names = node.certificate.as_ref().map_or_default(ServedCertificate::names);
     // A wildcard of the certificate also covers other servers of the company, such as its index.
     let is_own_name = |url: &Uri| {
         let host = url.host().unwrap_or_default();

@@ -85,7 +85,7 @@ pub(super) fn mirrors_response(
         return Err(Problem::login_required().for_wrong_token());
     }
     let url = node_url(exchange, parts).map(|url| public_address::with_certified_host(node, url));
-    let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let routes = node.proxy().map_or_default(|proxy| proxy.routes.load_full());
     let routes = reachable_routes(routes.iter().map(|route| &route.settings));
     let boundaries = node.tokens.access_boundaries(&parts.headers);
     let anonymous_parts = without_login(parts);

@@ -47,7 +47,7 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         file.add_finding(key, warning, true);
     }
     if let Some(Err(error)) = live.certificate.as_ref().map(LoadedCertificate::read) {
-        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let cause = error.source().map_or_default(|cause| format!(": {cause}"));
         file.add_finding("tls_cert", format!("{error}{cause}"), false);
     }
     if let Err(error) = check_admin_certificate(&listeners, &live) {

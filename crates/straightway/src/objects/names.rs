@@ -66,8 +66,7 @@ pub(super) fn cluster_wide_key(key: &str) -> String {
     else {
         return key.to_owned();
     };
-    let selector =
-        parsed.variant.map(|variant| format!("#{}", variant.selector)).unwrap_or_default();
+    let selector = parsed.variant.map_or_default(|variant| format!("#{}", variant.selector));
     format!("{}{selector}{}", parsed.without_hash(), &key[parsed.head.len()..])
 }
 

@@ -51,7 +51,7 @@ impl ProtocolTable {
                 pattern.as_ref().is_none_or(|pattern| pattern.fits(rest.as_bytes()))
             })
         });
-        matching_entry.map(|(.., protocols)| *protocols).unwrap_or_default()
+        matching_entry.map_or_default(|(.., protocols)| *protocols)
     }
 }
 

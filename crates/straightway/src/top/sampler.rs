@@ -42,8 +42,7 @@ impl Sampler {
         let mut level = self.level.load(Ordering::Relaxed);
         if level > 0 {
             let scaled_len = len.unwrap_or(u64::MAX) >> SMALL_BODY_BITS;
-            let level_reduction =
-                u64::BITS - scaled_len.leading_zeros() + if is_miss { MISS_LEVELS } else { 0 };
+            let level_reduction = scaled_len.bit_width() + if is_miss { MISS_LEVELS } else { 0 };
             level = level.saturating_sub(level_reduction);
             let random = self.rng_state.load(Ordering::Relaxed);
             let random =

@@ -86,7 +86,7 @@ impl Keeper for HttpTransport {
 
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
         let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
-        let lock = lock.map(|lock| format!("&lock={}", encode(lock))).unwrap_or_default();
+        let lock = lock.map_or_default(|lock| format!("&lock={}", encode(lock)));
         Box::pin(request_json(
             &self.0,
             Method::DELETE,

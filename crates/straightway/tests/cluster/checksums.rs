@@ -32,7 +32,7 @@ fn with_stored_file(
         *release += 1;
         println!("file {release} has {len} bytes");
         let mut file = pattern(*release as u64, len);
-        for block in file.chunks_exact_mut(4096) {
+        for block in file.as_chunks_mut::<4096>().0 {
             block[..8].copy_from_slice(b"<damage>");
         }
         service.publish(&file);

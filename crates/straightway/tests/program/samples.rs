@@ -116,7 +116,7 @@ fn unpack(mut archive: impl Read, to: &Path) {
             b'5' => fs::create_dir_all(&path).expect("a folder"),
             b'0' => write(&mut archive, &path, len, &[(0, len)]),
             b'S' => {
-                let map = header[386..482].chunks_exact(24);
+                let map = header[386..482].as_chunks::<24>().0.iter();
                 let map = map.map(|part| (number(&part[..12]), number(&part[12..])));
                 write(&mut archive, &path, number(&header[483..495]), &map.collect::<Vec<_>>());
             }

@@ -110,7 +110,7 @@ pub(crate) fn block(heading: &str, language: &str) -> String {
         text.split(&format!("\n## {heading}\n")).nth(1).unwrap_or_else(|| panic!("{heading}"));
     let section = section.split("\n## ").next().unwrap();
     let code = section.split(&format!("```{language}\n")).nth(1);
-    code.map(|code| code.split("```").next().unwrap().to_owned()).unwrap_or_default()
+    code.map_or_default(|code| code.split("```").next().unwrap().to_owned())
 }
 
 /// Whether all of these programs are there; if not, says what was not tested.

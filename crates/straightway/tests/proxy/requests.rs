@@ -188,7 +188,7 @@ fn an_absolute_target_needs_a_route_for_its_host() {
 fn fields_outside_the_key_do_not_change_what_is_stored() {
     let origin = Origin::start();
     origin.otherwise(|asked| {
-        let field = |name: &str| asked.field(name).map(str::to_owned).unwrap_or_default();
+        let field = |name: &str| asked.field(name).map_or_default(str::to_owned);
         let page = format!("{} {}", field("x-forwarded-host"), field("x-original-url"));
         Reply::ok(page).with(FRESH)
     });

@@ -316,7 +316,7 @@ async fn a_stopping_node_says_when_to_come_back_and_a_client_resumes_after_the_r
     let cache = again.state().cache().clone();
     let putting = async {
         // The client comes back by itself, after a pause of its own choice.
-        for n in 0.. {
+        for n in 0..u32::MAX {
             cache
                 .store(&format!("after/{n}"), bytes::Bytes::from_static(b"x"))
                 .await
@@ -446,7 +446,7 @@ async fn a_client_asks_for_something_else_on_the_way() {
     feed.subscribe(wanted).await.expect("sent");
     // The new subscription is active once a matching event arrives. The node may take a while to receive it.
     let putting = async {
-        for n in 0.. {
+        for n in 0..u32::MAX {
             node.put(&format!("a/x{n}"), b"x").await;
             node.put(&format!("b/{n}"), b"x").await;
         }

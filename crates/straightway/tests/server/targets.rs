@@ -23,7 +23,7 @@ async fn a_target_of_another_host_is_not_this_nodes_object() {
         assert_eq!(client.reply().await.text(), "ours", "{host}");
     }
     let listed = std::process::Command::new("hostname").arg("-I").output();
-    let listed = listed.map(|output| String::from_utf8(output.stdout).unwrap()).unwrap_or_default();
+    let listed = listed.map_or_default(|output| String::from_utf8(output.stdout).unwrap());
     if listed.trim().is_empty() {
         println!("SKIP `hostname -I` lists no address: only that of loopback was tried");
     }

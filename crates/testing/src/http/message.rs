@@ -144,7 +144,9 @@ pub fn content_range(bytes: &Range<u64>, len: u64) -> String {
 }
 
 /// Reads the first line and the fields of a request or a response.
-pub fn read_head(stream: &mut impl BufRead) -> io::Result<(String, Vec<(String, String)>)> {
+pub fn read_head(
+    stream: &mut (impl BufRead + ?Sized),
+) -> io::Result<(String, Vec<(String, String)>)> {
     let first = read_line(stream)?;
     let mut fields = Vec::new();
     loop {
@@ -163,7 +165,7 @@ pub fn field<'a>(fields: &'a [(String, String)], name: &str) -> Option<&'a str> 
 }
 
 /// A whole line, without its end.
-fn read_line(stream: &mut impl BufRead) -> io::Result<String> {
+fn read_line(stream: &mut (impl BufRead + ?Sized)) -> io::Result<String> {
     let mut line = String::new();
     stream.read_line(&mut line)?;
     if !line.ends_with('\n') {

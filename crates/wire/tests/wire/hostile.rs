@@ -215,7 +215,7 @@ proptest! {
         genuine in prop::option::of(samples::any_frame(60)),
         piece in 1..50_usize,
     ) {
-        let mut wire = genuine.map(|frame| encoded(&frame).0.to_vec()).unwrap_or_default();
+        let mut wire = genuine.map_or_default(|frame| encoded(&frame).0.to_vec());
         wire.extend_from_slice(&bytes);
         let mut whole = MessageParser::new(Limits::for_messages(200));
         whole.feed(wire.clone().into());

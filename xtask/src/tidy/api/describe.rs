@@ -173,7 +173,7 @@ fn generics(generics: &Generics) -> String {
 }
 
 fn conditions(generics: &Generics) -> String {
-    generics.where_clause.as_ref().map(|clause| format!(" {}", spell(clause))).unwrap_or_default()
+    generics.where_clause.as_ref().map_or_default(|clause| format!(" {}", spell(clause)))
 }
 
 fn bounds(bounds: &Punctuated<syn::TypeParamBound, Token![+]>) -> String {

@@ -128,7 +128,7 @@ fn owner(
     block: &ItemImpl,
     public: &BTreeSet<PathTarget>,
 ) -> Option<PathTarget> {
-    let of_trait = block.trait_.as_ref().map(|(path, _)| spell(path)).unwrap_or_default();
+    let of_trait = block.trait_.as_ref().map_or_default(|(path, _)| spell(path));
     let text = format!("{} {of_trait}", spell(&block.self_ty));
     let paths = text.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
     let named: Vec<PathTarget> = (paths.filter(|path| !path.is_empty()))

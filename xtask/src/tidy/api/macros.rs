@@ -31,7 +31,7 @@ pub(super) fn expand(rules: &TokenStream, input: &TokenStream) -> Option<TokenSt
             _ => None,
         })
         .collect();
-    groups.chunks_exact(2).find_map(|rule| {
+    groups.as_chunks::<2>().0.iter().find_map(|rule| {
         let pattern = parts(rule[0].clone(), true);
         let mut bindings = Bindings::new();
         bind_all(&pattern, input.clone(), &mut bindings).ok()?;
@@ -58,7 +58,7 @@ fn parts(tokens: TokenStream, is_pattern: bool) -> Vec<RulePart> {
                 }
                 Some(name) => {
                     let kind = if is_pattern { tokens.nth(1) } else { None };
-                    let kind = kind.map(|kind| kind.to_string()).unwrap_or_default();
+                    let kind = kind.map_or_default(|kind| kind.to_string());
                     RulePart::Variable(name.to_string(), kind)
                 }
                 None => break,

@@ -153,7 +153,7 @@ impl CrateParser {
                 continue;
             }
             let is_public = visibility.is_some_and(|shown| is_public(shown, attributes));
-            let name = name.map(ToString::to_string).unwrap_or_default();
+            let name = name.map_or_default(ToString::to_string);
             let target = match item {
                 Item::Macro(call) => {
                     pending.extend(self.expand(folder, &call.mac)?);

@@ -105,8 +105,7 @@ impl Pruner {
                 names.extend(self.proxy.routes().kinds().into_iter().map(ArtifactName::all));
             }
             names.retain(|name| name.kind.record_kind().is_some());
-            let members =
-                self.ledger.cluster().map(|cluster| cluster.members()).unwrap_or_default();
+            let members = self.ledger.cluster().map_or_default(|cluster| cluster.members());
             let has_models = names.iter().any(|name| name.kind.family() == Family::Hub);
             let adapters =
                 if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };

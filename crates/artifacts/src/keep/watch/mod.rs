@@ -187,7 +187,7 @@ impl Watcher {
             fault_count: stats.checksum_failures + stats.io_errors,
             reload_count: reloads.count,
             reachable_members,
-            voters: replicator.map(|replicator| replicator.voters()).unwrap_or_default(),
+            voters: replicator.map_or_default(|replicator| replicator.voters()),
         };
         let ledger_version =
             (ledger_copy.read().last_change_number(), ledger_copy.revision.count());

@@ -319,7 +319,7 @@ fn connected_site(members: usize) -> Setup {
 /// Carries all that `near` keeps to `far`, as an update if there is an `earlier` bundle.
 #[track_caller]
 fn deliver(near: &Run, far: &mut Run, earlier: Option<Bundle>) -> Bundle {
-    let since = earlier.map(|bundle| bundle.files).unwrap_or_default();
+    let since = earlier.map_or_default(|bundle| bundle.files);
     let exporting = near.spawn(0, |node| async move { node.back_up(since).await });
     let bundle = near.end(exporting).expect("a bundle");
     assert_eq!(bundle.warnings, [""; 0]);

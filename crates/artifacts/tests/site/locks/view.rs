@@ -39,7 +39,7 @@ impl View {
         };
         let mut listed = BTreeMap::new();
         let text = index.clone().map(String::from_utf8).transpose()?;
-        for mut row in text.map(|text| kind.rows_in(&text)).unwrap_or_default() {
+        for mut row in text.map_or_default(|text| kind.rows_in(&text)) {
             let is_yanked = take_yank(&mut row);
             let package = kind.packages().find(|package| package.row() == row);
             let package = package.ok_or_else(|| format!("the row {row} is wrong"))?;

@@ -194,7 +194,7 @@ pub(crate) async fn client_view(node: Arc<Node>, wanted: Wanted) -> ClientView {
     }
     let page = tags.iter().find(|(repository, _)| *repository == Repository::Package);
     let page = page.and_then(|(_, body)| body.as_deref().ok());
-    let mut listed = page.map(listed_in).unwrap_or_default();
+    let mut listed = page.map_or_default(listed_in);
     for (version, files) in &downloads {
         if version.repository.kind() == "huggingface"
             && files.iter().all(|download| *download == Download::Whole)

@@ -537,7 +537,7 @@ fn finish_recovery(
     space_map.skip_seq_to(
         space_map.next_seq() + SEQ_SKIP + (resume_point.head - resume_point.replay_start),
     );
-    let key_write_count = Some(checkpoint.key_write_count).filter(|_| was_clean_shutdown);
+    let key_write_count = was_clean_shutdown.then_some(checkpoint.key_write_count);
     RecoveredState {
         index,
         index_memory,

@@ -15,7 +15,7 @@ fn child() {
     let mut next =
         found.entries.last().map_or(found.snapshot.map_or(0, |mark| mark.index), |e| e.index) + 1;
     let mut out = std::io::stdout();
-    for round in 1.. {
+    for round in 1..u32::MAX {
         let count = next % 7 + 1;
         let synced = append(&mut log, of(&entries(next..next + count, 1, 90)));
         writeln!(out, "synced {synced}").unwrap();

@@ -146,8 +146,8 @@ impl Node {
                     healthy: self.peers.mesh.is_reachable(member.id),
                     rtt_us: rtt.map_or(0, |rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
                     loss_permille: u64::from(loss_permille),
-                    control: peer_stats.map(|peer| peer.control).unwrap_or_default(),
-                    append: peer_stats.map(|peer| peer.append).unwrap_or_default(),
+                    control: peer_stats.map_or_default(|peer| peer.control),
+                    append: peer_stats.map_or_default(|peer| peer.append),
                 }
             })
             .collect()

@@ -143,7 +143,7 @@ pub(crate) async fn evict(node: &Node, object: ObjectId) {
 
 pub(crate) fn holders(node: &Node, object: ObjectId) -> Vec<RaftId> {
     let entry = node.cluster.catalogue().by_object(object);
-    entry.map(|entry| entry.holders.to_vec()).unwrap_or_default()
+    entry.map_or_default(|entry| entry.holders.to_vec())
 }
 
 /// The bytes that arrive, until the end.

@@ -177,7 +177,7 @@ impl Preset for Apt {
             .find_map(|suffix| path.strip_suffix(suffix));
         let is_list =
             |stem: &&str| INDEX_PREFIXES.iter().any(|prefix| file_name(stem).starts_with(prefix));
-        stem.filter(is_list).map(with_suffixes).unwrap_or_default()
+        stem.filter(is_list).map_or_default(with_suffixes)
     }
 
     fn ties(&self, path: &str) -> Option<IndexRelations> {

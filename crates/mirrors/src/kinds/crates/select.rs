@@ -34,7 +34,7 @@ pub(super) fn select(
         package.select_files(&[(&name, release.digest().as_ref())]).map_err(unusable)?;
     }
     let file = SelectedFile {
-        allowed_digests: wanted.locked.map(|package| package.digests_of(&name)).unwrap_or_default(),
+        allowed_digests: wanted.locked.map_or_default(|package| package.digests_of(&name)),
         name,
         link: format!("{}{path}", wanted.index),
         metadata_link: None,
@@ -45,7 +45,7 @@ pub(super) fn select(
 
 fn absence_message(wanted: &WantedVersion<'_>, newest: Option<ReleaseRow<'_>>) -> String {
     let WantedVersion { name, index, .. } = wanted;
-    let example = newest.map(|row| format!(", such as {}", row.name())).unwrap_or_default();
+    let example = newest.map_or_default(|row| format!(", such as {}", row.name()));
     if name.version.is_none() {
         format!("{name} has no version in {index} that is not yanked; name an exact one")
     } else {

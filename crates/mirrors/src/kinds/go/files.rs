@@ -42,7 +42,7 @@ impl PlainFiles for Go {
             let name = file_name(&version, extension);
             PlannedFile {
                 path: file_path(&wanted.name.repository, &version, extension),
-                hashes: wanted.locked.map(|lock| lock.lock_hashes_of(&name)).unwrap_or_default(),
+                hashes: wanted.locked.map_or_default(|lock| lock.lock_hashes_of(&name)),
                 is_optional: wanted.locked.is_some_and(|lock| self.is_optional(lock, &name)),
             }
         });

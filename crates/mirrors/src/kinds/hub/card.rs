@@ -82,7 +82,7 @@ pub fn read_card_description(_file_name: &str, readme: &[u8]) -> Option<Descript
     let fields = card_description(readme).ok().flatten().map(|entry| entry.fields());
     let tags = fields.as_ref().and_then(|fields| fields.get("tags"));
     Some(Description {
-        keywords: tags.map(strings_in).unwrap_or_default(),
+        keywords: tags.map_or_default(strings_in),
         readme: Readme::new(&body, true),
         ..Description::default()
     })

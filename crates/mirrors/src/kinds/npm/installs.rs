@@ -53,7 +53,7 @@ impl InstallRules for Npm {
             Some(Wanted::Dependencies { .. }) | None => None,
         };
         let found = version.zip(guess.item.accept());
-        found.map(|(version, accept)| follow_version(guess, version, accept)).unwrap_or_default()
+        found.map_or_default(|(version, accept)| follow_version(guess, version, accept))
     }
 
     fn is_audit(&self, path: &str) -> bool {

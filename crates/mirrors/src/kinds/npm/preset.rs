@@ -64,7 +64,7 @@ impl PackageKind for Npm {
 
     fn index_reader(&self, path: &str) -> Option<IndexReader> {
         let subject = self.subject(&UpstreamLocation::from_path(path, None));
-        Some(document_reader(subject.map(|subject| subject.repository).unwrap_or_default()))
+        Some(document_reader(subject.map_or_default(|subject| subject.repository)))
     }
 
     fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Search> {

@@ -23,7 +23,7 @@ pub(super) fn select(
     };
     let tarball = SelectedFile {
         name: tarball_name(&wanted.name.repository, version),
-        allowed_digests: wanted.locked.map(|package| package.digests_of(&link)).unwrap_or_default(),
+        allowed_digests: wanted.locked.map_or_default(|package| package.digests_of(&link)),
         link,
         metadata_link: None,
         size: None,
@@ -45,7 +45,7 @@ fn absence_message(wanted: &WantedVersion<'_>, version: &str, table: &ReleaseTab
         return format!("{name} is refused: {}", reason.unwrap_or(&table.restriction_message));
     }
     let suggestion =
-        table.tagged(DEFAULT_TAG).map(|latest| format!(", such as {latest}")).unwrap_or_default();
+        table.tagged(DEFAULT_TAG).map_or_default(|latest| format!(", such as {latest}"));
     format!(
         "{name} is not in the registry; name a tag or an exact version{suggestion}. A new release may take minutes to appear"
     )

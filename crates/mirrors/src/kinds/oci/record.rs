@@ -103,7 +103,7 @@ pub fn tags_in(list: &[u8]) -> Vec<String> {
     struct TagList {
         tags: Vec<String>,
     }
-    serde_json::from_slice(list).map(|TagList { tags }| tags).unwrap_or_default()
+    serde_json::from_slice(list).map_or_default(|TagList { tags }| tags)
 }
 
 /// Builds an OCI referrers response by merging the registry's cached `lists` with the descriptors in `recorded_referrers`.
@@ -138,7 +138,7 @@ fn manifests_in(list: &[u8]) -> Vec<Value> {
     struct ReferrerList {
         manifests: Vec<Value>,
     }
-    parse_bounded(list).map(|ReferrerList { manifests }| manifests).unwrap_or_default()
+    parse_bounded(list).map_or_default(|ReferrerList { manifests }| manifests)
 }
 
 pub(crate) fn parameter(query: &str, name: &str) -> Option<String> {

@@ -54,7 +54,7 @@ impl PackageKind for PyPi {
 
     fn index_reader(&self, path: &str) -> Option<IndexReader> {
         let subject = self.subject(&UpstreamLocation::from_path(without_query(path), None));
-        Some(page_reader(subject.map(|subject| subject.repository).unwrap_or_default()))
+        Some(page_reader(subject.map_or_default(|subject| subject.repository)))
     }
 
     fn search_in(&self, _index_path: &str, _path: &str, node_path: &str) -> Option<Search> {

@@ -51,9 +51,7 @@ fn selected_file(file: ReleaseRow<'_>, locked: Option<&LockedPackage>) -> Select
         name: name_of(file),
         metadata_link: file.has_metadata().then(|| format!("{path}{METADATA_SUFFIX}{query}")),
         size: file.size(),
-        allowed_digests: locked
-            .map(|package| package.digests_of(&name_of(file)))
-            .unwrap_or_default(),
+        allowed_digests: locked.map_or_default(|package| package.digests_of(&name_of(file))),
         link,
     }
 }

@@ -131,7 +131,7 @@ impl CheckedFile {
     /// Answers a range from verified, stored bytes only. The body fails at the first byte that is not verified.
     async fn serve_verified_range(&self, range: &Range<u64>) -> Option<ProxyResponse> {
         let is_whole = *range == (0..self.len);
-        let request = self.request.for_range(Some(range).filter(|_| !is_whole));
+        let request = self.request.for_range((!is_whole).then_some(range));
         let response = find_verified(&self.cache, request).await?;
         if is_whole {
             return Some(response).filter(|response| response.head.status() == StatusCode::OK);

@@ -59,7 +59,7 @@ impl ChecksummedRange {
         let aligned_range = requested_bytes.start / BLOCK_BYTES * BLOCK_BYTES..end;
         let is_whole = requested_bytes == (0..file.len);
         let ProxyResponse { mut head, body, result } =
-            file.read(Some(&aligned_range).filter(|_| !is_whole)).await?;
+            file.read((!is_whole).then_some(&aligned_range)).await?;
         let response_range = match content_range_of(head.status(), head.headers()) {
             _ if !head.status().is_success() => return Ok(ProxyResponse { head, body, result }),
             Some(part) if part.bytes() == aligned_range => aligned_range,

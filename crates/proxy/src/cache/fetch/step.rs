@@ -7,14 +7,14 @@ use crate::reason::Reason;
 use crate::shared::sharing::Grant;
 
 /// The next step of a fetch after a response from the origin.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum FetchStep {
     Done(ObtainedResponse),
     Retry(FetchPlan),
 }
 
 /// The response for the client.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum ObtainedResponse {
     /// A response that other clients may get as well.
     Cached(Grant, CacheResult, Option<FirstBytesGuard>),

@@ -89,7 +89,7 @@ impl DigestCheckHandle {
     /// reads them. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, range: &Range<u64>) -> Option<Self> {
         let is_whole = *range == (0..source.stripes.len);
-        let hasher = Some(StripedBodyHasher::background_hasher(source)?).filter(|_| is_whole);
+        let hasher = is_whole.then_some(StripedBodyHasher::background_hasher(source)?);
         let OriginFallback { request, head, .. } = &source.fallback;
         let version = (head.headers().get(DIGEST_HEADER), source.stripes.slice_len);
         let progress = source.cache.stripe_checks.get_or_create(request.key(), &version);

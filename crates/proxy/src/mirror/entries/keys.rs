@@ -129,8 +129,7 @@ fn key_for_url(
             identity => {
                 let link_settings = resource
                     .rewrite()
-                    .map(|rewrite| link_settings_key(client_request, rewrite))
-                    .unwrap_or_default();
+                    .map_or_default(|rewrite| link_settings_key(client_request, rewrite));
                 let parts = [
                     &identity.unwrap_or_default()[..],
                     resource.accept.as_bytes(),

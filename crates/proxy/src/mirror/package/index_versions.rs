@@ -243,8 +243,7 @@ impl IndexVersionTracker {
     ) -> Vec<Arc<ServedIndex>> {
         self.families
             .get((route_and_credentials(client_request), family))
-            .map(|(indexes, _)| indexes)
-            .unwrap_or_default()
+            .map_or_default(|(indexes, _)| indexes)
     }
 
     /// Forgets an index that cannot be read any more.
@@ -263,8 +262,7 @@ impl IndexVersionTracker {
         family: &str,
         page: &IndexPage,
     ) -> Vec<Arc<ServedIndex>> {
-        let mut indexes =
-            self.families.get((requester, family)).map(|(all, _)| all).unwrap_or_default();
+        let mut indexes = self.families.get((requester, family)).map_or_default(|(all, _)| all);
         indexes
             .retain(|index| (&index.page.path, &index.page.accept) != (&page.path, &page.accept));
         indexes

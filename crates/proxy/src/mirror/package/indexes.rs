@@ -358,7 +358,7 @@ impl PackageIndexes {
             // Hash the credentials too. A link shown to one user proves nothing for another, whose credentials the index may not check.
             let digest_text = digest.as_deref().unwrap_or_default();
             let credentials = route_and_credentials(client_request).1;
-            let credentials = credentials.map(HeaderValue::as_bytes).unwrap_or_default();
+            let credentials = credentials.map_or_default(HeaderValue::as_bytes);
             let secret = self.entries.store.original_secret();
             Some(keys::hash(
                 secret,

@@ -264,7 +264,7 @@ impl<'a> RuledRequest<'a> {
 
     /// The path of the package's page below an index.
     fn package_path(&self) -> String {
-        self.kind.page_of(&self.subject.repository).map(|page| page.path).unwrap_or_default()
+        self.kind.page_of(&self.subject.repository).map_or_default(|page| page.path)
     }
 
     fn unfiltered<'b>(&'b self, request: &'b Arc<ProxyRequest>) -> BoxFuture<'b, MirrorResult> {

@@ -33,9 +33,7 @@ pub(crate) async fn answer_search(
     let reader = MirrorReader::at_origin(&mirrors.entries, client, None, &StepSource::Cache);
     let mut results = Vec::new();
     let mut own_names = BTreeSet::new();
-    for repository in
-        mirrors.entries.cache.record_source().map(|it| it.own_names()).unwrap_or_default()
-    {
+    for repository in mirrors.entries.cache.record_source().map_or_default(|it| it.own_names()) {
         let page = preset.family().package()?.page_of(&repository)?;
         let path = format!("{}{}", client.route.settings.path, page.path);
         let is_allowed = path.parse().is_ok_and(|it| client.route.refusal(&it, false).is_none());

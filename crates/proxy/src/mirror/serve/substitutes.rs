@@ -305,7 +305,7 @@ impl<'a> Substitutes<'a> {
                 self.answer_from_records(None).map(mark).boxed()
             }
             (Substitute::Record, Stale(status, last_headers)) => self
-                .answer_from_records(Some(last_headers).filter(|_| status.as_u16() < 400))
+                .answer_from_records((status.as_u16() < 400).then_some(last_headers))
                 .map(mark)
                 .boxed(),
             (Substitute::Record, PackagePage(headers)) => {

@@ -121,7 +121,7 @@ fn a_slice_that_is_lost_from_a_verified_rest_is_checked_when_it_returns() {
             *site.fault.lock() = fault;
             let file = complete(site, WGET, site.file[..HELD].to_vec()).await;
             assert!(
-                file.as_ref() == Some(&site.file).filter(|_| fault == Fault::Never),
+                file.as_ref() == (fault == Fault::Never).then_some(&site.file),
                 "{members} {fault:?}"
             );
         });

@@ -73,7 +73,7 @@ fn link_tag(tag: &StartTag<()>) -> String {
 
 /// The escaped value of an attribute, or an empty text.
 fn attribute(tag: &StartTag<()>, name: &str) -> String {
-    tag.attributes.get(name.as_bytes()).map(|value| escaped(value)).unwrap_or_default()
+    tag.attributes.get(name.as_bytes()).map_or_default(|value| escaped(value))
 }
 
 fn escaped(text: &[u8]) -> String {

@@ -34,7 +34,7 @@ struct LoginLine {
 pub(in crate::admin) fn answer(viewer: &Viewer, query: &str) -> Result<ClientSettings, Problem> {
     let node = viewer.node();
     let url = url_in_query(node, query)?;
-    let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let routes = node.proxy().map_or_default(|proxy| proxy.routes.load_full());
     let reachable = reachable_routes(routes.iter().map(|route| &route.settings));
     let mirrors: Vec<_> = routes
         .iter()

@@ -43,7 +43,7 @@ pub(super) async fn examine(
         settings.path,
         path.ok_or_else(|| no_match_error(name))?
     );
-    let example = file.map(|file| format!(" For {}:", file.name)).unwrap_or_default();
+    let example = file.map_or_default(|file| format!(" For {}:", file.name));
     let remedy =
         KeptState::from_artifact(&artifact).remedy(name, &artifact.versioned_name().to_string());
     let advice = (!artifact.is_complete() && artifact.fault.is_none())

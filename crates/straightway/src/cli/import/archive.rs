@@ -69,18 +69,18 @@ fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, Source
 fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource, SourceError> {
     let header_block = read_up_to(&mut pipe, 512).map_err(read_error_for(path))?;
     let is_export = header_block == first_block();
-    let mut pipe = Cursor::new(header_block).chain(pipe);
+    let pipe = Cursor::new(header_block).chain(pipe);
     if is_export {
         return Ok(BundleSource::Stream(path.to_owned(), Box::new(pipe)));
     }
     let spool = tempfile::tempfile().map_err(SourceError::Spool)?;
-    let pipe = std::cell::RefCell::new(&mut pipe);
+    let pipe = std::cell::RefCell::new(pipe);
     let read = |len| {
         let bytes = read_up_to(&mut *pipe.borrow_mut(), len).map_err(read_error_for(path))?;
         (&spool).write_all(&bytes).map(|()| bytes).map_err(SourceError::Spool)
     };
     let skip = |len| {
-        let copied = io::copy(&mut (&mut **pipe.borrow_mut()).take(len), &mut &spool);
+        let copied = io::copy(&mut (&mut *pipe.borrow_mut()).take(len), &mut &spool);
         copied.map(drop).map_err(SourceError::Spool)
     };
     let locations = scan(read, skip)?;

@@ -46,7 +46,7 @@ pub(super) fn answer_reads(
     source: &BundleSource,
     bar: &TransferBar,
 ) -> Result<Value, CommandFailure> {
-    let blobs = source.contents().map(|contents| &contents.blobs[..]).unwrap_or_default();
+    let blobs = source.contents().map_or_default(|contents| &contents.blobs[..]);
     let positions: HashMap<_, usize> = blobs.iter().map(|blob| &blob.hex).zip(0..).collect();
     let mut next_position = 0;
     let runtime = Handle::current();

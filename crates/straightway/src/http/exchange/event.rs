@@ -31,5 +31,5 @@ fn path_and_query(target: &str) -> String {
         return target.to_owned();
     }
     let url = target.parse::<Uri>().ok();
-    url.as_ref().and_then(Uri::path_and_query).map(ToString::to_string).unwrap_or_default()
+    url.as_ref().and_then(Uri::path_and_query).map_or_default(ToString::to_string)
 }

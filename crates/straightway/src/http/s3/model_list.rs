@@ -170,7 +170,7 @@ impl<'a, 'p> ModelLister<'a, 'p> {
             if is_folder {
                 self.add_subfolder(&path);
             } else if self.may_read(&path) && self.is_deliverable(&path).await? {
-                let etag = digest.map(|digest| object_etag(&digest.hex())).unwrap_or_default();
+                let etag = digest.map_or_default(|digest| object_etag(&digest.hex()));
                 self.pager.add_file(
                     self.folder,
                     &path,

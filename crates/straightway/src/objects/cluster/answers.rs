@@ -31,7 +31,7 @@ pub(super) async fn handle(
             encode(&scope.next_batch(&storage, cursor).await.map_err(to_message)?)
         }
         MemberQuery::Usage { prefix, host } => {
-            let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+            let routes = origins.map_or_default(|proxy| proxy.routes.load_full());
             encode_to_fit(survey(storage, routes, (prefix, host), SurveyScope::Responses).await?)
         }
     }

@@ -18,7 +18,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 pub(crate) async fn run(cluster: Cluster, storage: Storage) {
     // Skip the startup check if this node has only ever had one disk.
     let mut checked_version =
-        Some(storage.disk_set_version()).filter(|_| storage.was_always_single_disk());
+        storage.was_always_single_disk().then_some(storage.disk_set_version());
     loop {
         let current_version = Some(storage.disk_set_version());
         if checked_version != current_version && cluster.ready(CHECK_INTERVAL).await {

@@ -32,7 +32,7 @@ fn channel(base_url: String) -> Origin {
 }
 
 fn route(origin: &str, files: Option<&Origin>) -> String {
-    let hosts = files.map(|files| format!("allow_hosts = ['{}']", files.url())).unwrap_or_default();
+    let hosts = files.map_or_default(|files| format!("allow_hosts = ['{}']", files.url()));
     format!("[[route]]\nmirror = 'conda'\norigin = '{origin}'\nttl = '1h'\n{hosts}\n")
 }
 

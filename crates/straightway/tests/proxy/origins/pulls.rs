@@ -55,8 +55,7 @@ impl Puller {
             Some("npm") => "application/json".to_owned(),
             _ => "*/*".to_owned(),
         };
-        let login =
-            self.login.map(|login| format!("authorization: {login}\r\n")).unwrap_or_default();
+        let login = self.login.map_or_default(|login| format!("authorization: {login}\r\n"));
         let request = format!(
             "GET {path} HTTP/1.1\r\nhost: {}\r\naccept: {accept}\r\n{login}\r\n",
             self.host

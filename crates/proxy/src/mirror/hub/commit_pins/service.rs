@@ -216,7 +216,7 @@ impl CommitPins {
         name: &CommitPinKey,
         proposed_commit: Option<&Commit>,
     ) -> Vec<CommitPinReply> {
-        let peer_ids = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
+        let peer_ids = self.members.as_ref().map_or_default(Peers::other_ids);
         let calls =
             join_all(peer_ids.into_iter().map(|member| self.ask(member, name, proposed_commit)));
         let replies = calls.await;

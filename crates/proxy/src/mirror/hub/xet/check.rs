@@ -349,7 +349,7 @@ impl XetFileVerifier {
     }
 
     fn other_members(&self) -> Vec<u64> {
-        self.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
+        self.origins.members.as_ref().map_or_default(Peers::other_ids)
     }
 
     /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `list_id` is the ID of the

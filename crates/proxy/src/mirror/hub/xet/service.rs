@@ -396,7 +396,7 @@ fn file_id(route: &Route, etag: &str) -> String {
 
 /// A text that identifies a route across reloads: its host and path.
 fn route_name(route: &Route) -> String {
-    let host = route.settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+    let host = route.settings.host.as_ref().map_or_default(ToString::to_string);
     format!("{host}{}", route.settings.path)
 }
 

@@ -281,7 +281,7 @@ impl HolderClient {
             StatusCode::NO_CONTENT => Ok(None),
             status => {
                 let text = Limited::new(body, MAX_MESSAGE_BYTES).collect().await;
-                let text = text.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+                let text = text.map_or_default(http_body_util::Collected::to_bytes);
                 Err(TransferError::Member(
                     name,
                     status,

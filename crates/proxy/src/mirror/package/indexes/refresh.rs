@@ -65,8 +65,7 @@ impl PackageIndexes {
             .index_versions
             .members
             .get(key)
-            .map(|(previous_files, _)| previous_files)
-            .unwrap_or_default();
+            .map_or_default(|(previous_files, _)| previous_files);
         self.index_versions.members.insert(key, listed_files.clone());
         let mut paths = Vec::new();
         for file in listed_files.iter() {

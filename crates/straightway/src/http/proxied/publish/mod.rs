@@ -76,7 +76,7 @@ pub(in crate::http) fn complete_path(node: &NodeState, parts: &mut Parts) {
         && takes_forms(route)
         && checks_writes(node, route, parts)
     {
-        let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = parts.uri.query().map_or_default(|query| format!("?{query}"));
         let mut uri = parts.uri.clone().into_parts();
         uri.path_and_query = (path + &query).parse().ok();
         parts.uri = uri.try_into().unwrap_or_else(|_| parts.uri.clone());
