@@ -10,7 +10,7 @@ const PLACE: &str = "target/portable";
 const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
 /// The version of Rust that is taken from conda-forge. Its standard libraries fit only its own compiler.
-const RUST: &str = "1.96";
+const RUST: &str = "1.100";
 
 /// Skips the C code of mimalloc, which needs headers that only Apple's SDK has.
 const WITHOUT_MIMALLOC: &str = "--config=target.aarch64-apple-darwin.mimalloc.rustc-link-lib=[]";
@@ -24,16 +24,17 @@ pub(super) fn portable(tally: &mut Tally) {
     test_fallback(tally);
     let place = std::env::current_dir().unwrap_or_default().join(PLACE);
     let rust = place.join(format!("rust-{RUST}"));
-    if !has_targets(&rust) && !super::is_installed("micromamba") {
-        let skip =
-            "SKIP micromamba is not installed, so nothing was compiled for macOS and Windows";
-        tally.skips.insert(skip.to_owned());
+    if !has_targets(&rust) && !install_rust(&rust) {
+        let skip = format!(
+            "SKIP micromamba did not install Rust {RUST}, so nothing was compiled for macOS and Windows"
+        );
+        tally.skips.insert(skip);
         return;
     }
     super::install(tally, "portable", &[("pip3", "python3-pip", "installs zig")]);
     // zig has the headers of macOS, which the C code of dependencies needs.
     let zig = crate::dist::install_from_pypi().inspect_err(|error| eprintln!("error: {error}"));
-    let (Ok(zig), true) = (zig, install_rust(&rust)) else {
+    let Ok(zig) = zig else {
         return tally.note("portable tools", false);
     };
     let path = std::env::var("PATH").unwrap_or_default();
@@ -73,8 +74,8 @@ fn has_targets(rust: &Path) -> bool {
 }
 
 fn install_rust(folder: &Path) -> bool {
-    if has_targets(folder) {
-        return true;
+    if !super::is_installed("micromamba") {
+        return false;
     }
     let packages =
         [format!("rust={RUST}"), format!("rust-std-{MACOS}"), format!("rust-std-{WINDOWS}")];

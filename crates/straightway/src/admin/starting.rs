@@ -72,7 +72,6 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
 }
 
 async fn serve(stream: TcpStream) {
-    // Use `ready` instead of an async closure, because incremental builds with rustc 1.95 crash on an async closure here.
     let service = service_fn(|request: Request<Incoming>| {
         std::future::ready(Ok::<_, Infallible>(answer(request.uri().path())))
     });
