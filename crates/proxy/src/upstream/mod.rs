@@ -181,7 +181,7 @@ impl OriginClient {
         // were skipped.
         let mut tried_origins = Vec::new();
         let mut failed_origins = Vec::new();
-        let mut last_error = OriginError::Unreachable("the route has no origin".into());
+        let mut last_error = None;
         let mut fallback_response: Option<Box<Response<OriginBody>>> = None;
         for skip_unreachable in [true, false] {
             for (index, origin) in origins.iter().enumerate() {
@@ -261,7 +261,7 @@ impl OriginClient {
                         .map(|response| mark_if_from_backup(*response, true))
                         .ok_or(error);
                 }
-                last_error = error;
+                last_error = Some(error);
                 failed_origins.push(index);
                 tried_origins.push(index);
             }
@@ -271,7 +271,8 @@ impl OriginClient {
                 return Ok(mark_if_from_backup(*response, !failed_origins.is_empty()));
             }
         }
-        Err(last_error)
+        Err(last_error
+            .unwrap_or_else(|| OriginError::Unreachable("the route has no origin".into())))
     }
 }
 
