@@ -295,9 +295,7 @@ fn build_tests() -> bool {
 
 /// Writes the build's output to the disk. That would otherwise happen during the first tests, whose nodes would bypass a disk so slow.
 fn flush_programs() {
-    for entry in std::fs::read_dir("target/debug/deps").into_iter().flatten().flatten() {
-        drop(std::fs::File::open(entry.path()).and_then(|file| file.sync_data()));
-    }
+    drop(Command::new("sync").args(["--file-system", "target"]).status());
 }
 
 /// Runs the ratchet, on the program that the tests have built unless `options` name another one.

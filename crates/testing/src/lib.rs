@@ -42,7 +42,7 @@ pub use pages::{drop_pages, flip_on_disk, offset_from, offset_of};
 #[cfg(feature = "servers")]
 pub use ports::HeldPort;
 pub use ports::quiet_port;
-pub use processes::{Process, process_status};
+pub use processes::{Process, built_program, process_status};
 pub use random::{Random, random_bytes};
 pub use rounds::{rounds, skips_long_test};
 #[cfg(unix)]

@@ -114,7 +114,7 @@ impl Node {
 
 /// The path of the `straightway` program that cargo has built together with the running test.
 fn program() -> PathBuf {
-    let beside = || std::env::current_exe().expect("a path").with_file_name("../straightway");
+    let beside = || crate::built_program("straightway");
     std::env::var_os("CARGO_BIN_EXE_straightway").map_or_else(beside, PathBuf::from)
 }
 

@@ -3,10 +3,18 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::ops::{Deref, DerefMut};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use crate::{PATIENCE, holds_within};
+
+/// The path of a program that cargo has built together with the running test, such as `examples/feed`.
+pub fn built_program(name: &str) -> PathBuf {
+    let test = std::env::current_exe().expect("the test has a path");
+    // How deep a test lies below the folder of its profile is up to cargo.
+    let mut candidates = test.ancestors().map(|folder| folder.join(name));
+    candidates.find(|path| path.is_file()).unwrap_or_else(|| panic!("cargo has not built {name}"))
+}
 
 /// A child that is killed when this is dropped.
 #[derive(Debug)]

@@ -3,8 +3,7 @@ use std::process::Command;
 
 /// Runs an example, and returns its output.
 fn run(name: &str) -> String {
-    let here = std::env::current_exe().expect("this program");
-    let example = here.ancestors().nth(2).expect("a folder").join("examples").join(name);
+    let example = straightway_testing::built_program(&format!("examples/{name}"));
     let output = Command::new(&example).output().expect("built beside the tests");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));

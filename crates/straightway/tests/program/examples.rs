@@ -4,8 +4,7 @@ use std::process::Command;
 
 #[test]
 fn feed_shows_what_happens() {
-    let here = std::env::current_exe().expect("this program");
-    let example = here.ancestors().nth(2).expect("a folder").join("examples/feed");
+    let example = straightway_testing::built_program("examples/feed");
     let output = Command::new(&example).output().expect("built beside the tests");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}");
