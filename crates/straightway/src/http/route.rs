@@ -48,7 +48,7 @@ pub(crate) fn handle(
         let log_record = exchange.begin_record(&parts);
         let method = parts.method.clone();
         let is_http10 = parts.version == http::Version::HTTP_10;
-        let is_maven = protocols::is_maven(&parts.headers);
+        let misreads_not_found = protocols::misreads_not_found(&parts.headers);
         let cors = CorsContext::for_request(exchange.node(), &parts);
         let may_skip_public_url = public::may_skip_public_url(exchange.node(), &parts.headers);
         let mut response_future = pin!(respond(exchange, &mut parts, &mut body));
@@ -57,7 +57,7 @@ pub(crate) fn handle(
             response_future.as_mut().poll(cx)
         });
         let mut response = result.await.unwrap_or_else(Problem::into_response);
-        if is_maven {
+        if misreads_not_found {
             protocols::relabel_not_found(&mut response);
         }
         if let Some(cors) = cors {

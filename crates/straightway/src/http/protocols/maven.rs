@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use crate::http::problem::PROBLEM_JSON;
 
 /// Whether the client is Maven, or a program that embeds its resolver under the default name.
-pub(in crate::http) fn is_maven(headers: &HeaderMap) -> bool {
+pub(in crate::http) fn misreads_not_found(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT).map_or_default(HeaderValue::as_bytes);
     agent.starts_with(b"Apache-Maven/") || agent.starts_with(b"Aether")
 }

@@ -26,7 +26,7 @@ use super::problem::Problem;
 use super::request_body::RequestBody;
 use crate::config::settings::Protocol;
 
-pub(super) use maven::{is_maven, relabel_not_found};
+pub(super) use maven::{misreads_not_found, relabel_not_found};
 pub(super) use nx::{forbid_overwrite, map_auth_error, map_put_result as map_nx_result};
 
 /// The `Allow` header value for 405 responses: the methods of the basic cache API.
