@@ -26,8 +26,7 @@ fn around(document: &[u8]) -> Result<BundleContents, BundleError> {
     let mut layout = LayoutWriter::default();
     if let Ok(mut artifact) = serde_json::from_slice::<ArtifactRecord>(document) {
         for file in &mut artifact.files {
-            file.blob =
-                Some(BundleBlob::of(file.name.as_bytes()).hex).filter(|_| file.size % 2 == 0);
+            file.blob = (file.size % 2 == 0).then(|| BundleBlob::of(file.name.as_bytes()).hex);
         }
         layout.add_artifact(artifact)?;
     } else {

@@ -265,9 +265,7 @@ fn summary(rounds: &[f64]) -> String {
 
 /// Reads every byte, in the same way as `cargo bench` does.
 fn sum(body: &[u8]) -> u64 {
-    body.chunks_exact(8)
-        .map(|word| u64::from_le_bytes(word.try_into().expect("a word")))
-        .fold(0, u64::wrapping_add)
+    body.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).fold(0, u64::wrapping_add)
 }
 
 fn shuffled(count: usize, seed: usize) -> Vec<usize> {

@@ -79,8 +79,8 @@ fn main() {
         Some("node") => return node::run(),
         // `STRAIGHTWAY=bench/target/release/cluster` measures the library with the compiler settings of this program.
         Some("serve" | "--admin-url") => {
-            straightway::cli::main();
-            return;
+            let has_failed = straightway::cli::main() != std::process::ExitCode::SUCCESS;
+            std::process::exit(has_failed.into());
         }
         _ => {}
     }

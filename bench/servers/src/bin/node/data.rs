@@ -26,7 +26,7 @@ impl DataFile {
         let mut block = vec![0; MIB as usize];
         let mut state = 1_u64;
         for _ in 0..len / MIB {
-            for word in block.chunks_exact_mut(8) {
+            for word in block.as_chunks_mut::<8>().0 {
                 state = state
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1_442_695_040_888_963_407);
