@@ -36,14 +36,15 @@ pub(crate) fn handle(
     mut body: RequestBody,
 ) -> impl Future<Output = Result<Response<Body>, Infallible>> {
     async move {
-        // The span is disabled unless debug logging is on (`STRAIGHTWAY_LOG=straightway=debug`).
-        let span = tracing::debug_span!(
-            "request",
-            method = %parts.method,
-            target = %straightway_proxy::redacted(&parts.uri.to_string()),
-            status = tracing::field::Empty,
-        );
-        let span = (!span.is_disabled()).then_some(span);
+        // Only with debug logging (`STRAIGHTWAY_LOG=straightway=debug`). Without a subscriber, even a disabled span computes its fields.
+        let span = tracing::span_enabled!(tracing::Level::DEBUG).then(|| {
+            tracing::debug_span!(
+                "request",
+                method = %parts.method,
+                target = %straightway_proxy::redacted(&parts.uri.to_string()),
+                status = tracing::field::Empty,
+            )
+        });
         exchange.start_request();
         let log_record = exchange.begin_record(&parts);
         let method = parts.method.clone();
