@@ -110,7 +110,9 @@ fn soak(options: &SoakOptions, folder: &Path, may_limit: bool) -> io::Result<Vec
         return offline::run(&copy, duration, options.clients, random);
     }
     let limit = may_limit.then_some(MEMORY_LIMIT_BYTES);
-    let single = Deployment::start(&["single"], &copy, limit, &mut random)?;
+    // Of the limited nodes, only this one meets the crowd.
+    let limit_with_tables = limit.map(|bytes| bytes + (crowd::max_tables_mib(duration) << 20));
+    let single = Deployment::start(&["single"], &copy, limit_with_tables, &mut random)?;
     let cluster = Deployment::start(&["member1", "member2", "member3"], &copy, limit, &mut random)?;
     let report = Report::new(duration);
     thread::scope(|scope| {

@@ -26,6 +26,11 @@ const CLIENTS_PER_VERSION: usize = 13;
 /// The network for documentation (RFC 3849). Its addresses appear only in a header.
 const CLIENT_NETWORK: u128 = 0x2001_0db8 << 96;
 
+/// How many MiB of memory the tables may take that a run of this `duration` fills (docs/internals/memory.md, "Bounds").
+pub(super) fn max_tables_mib(duration: Duration) -> u64 {
+    if duration < LONG_RUN { 0 } else { 256 }
+}
+
 /// A reverse proxy's connection to the node.
 struct Crowd<'a> {
     node: &'a SoakNode,

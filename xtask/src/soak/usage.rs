@@ -14,7 +14,7 @@ const SAMPLES: u32 = 240;
 const PRINTED: usize = 20;
 /// Pools, tables and the history of events fill during the first minutes of a process.
 const WARM_AFTER: Duration = Duration::from_mins(10);
-/// The anonymous memory that the README promises for a node with a cache of up to 1 GiB.
+/// The anonymous memory that the README promises for a node with a cache of up to 1 GiB, without the tables of its mirrors.
 const MAX_MIB: u64 = 150;
 
 /// Anonymous memory in MiB, open descriptors, threads.
@@ -36,7 +36,7 @@ pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     }
     let peak = samples.iter().map(|[memory, ..]| *memory).max().unwrap_or_default();
     let line = format!("{:7} {peak} {} at its peak", node.name, NAMES[0]);
-    if peak < MAX_MIB {
+    if peak < MAX_MIB + super::crowd::max_tables_mib(report.duration) {
         report.say(line);
     } else {
         report.violation("too much memory", line);
