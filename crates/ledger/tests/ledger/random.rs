@@ -215,7 +215,7 @@ proptest! {
         let lease = site.lease(&added);
         let mut is_purged = false;
         for command in meanwhile {
-            is_purged |= matches!(&command, Command::Purge { purges, .. } if keys.iter().any(|key| purges.contains(&Purge::Key(key.clone()))));
+            is_purged |= matches!(&command, Command::Purge { purges, .. } | Command::PurgeSparingOwn { purges, .. } if keys.iter().any(|key| purges.contains(&Purge::Key(key.clone()))));
             let effects = site.run(command);
             prop_assert!(is_purged || keys.iter().all(|key| !freed(&effects).contains(&&**key) && !effects.unprotected.contains(key)));
         }
