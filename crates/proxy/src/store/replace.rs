@@ -1,6 +1,6 @@
 //! Reads and atomically replaces small files in the node's data folder.
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
@@ -23,14 +23,24 @@ pub(super) async fn read_json_or_default<T: DeserializeOwned + Default>(
 
 /// Replaces a file durably. A crash leaves the old one or the new one.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_file_with(path, |file| file.write_all(bytes))
+}
+
+/// Likewise with what `write` produces, which need not be in memory at once.
+pub(crate) fn replace_file_with(
+    path: &Path,
+    write: impl FnOnce(&mut BufWriter<&File>) -> io::Result<()>,
+) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let temp_path = path.with_extension("new");
     let mut options = File::options();
     // Make the file private, because it may contain cache keys with URL signatures.
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.write(true).create(true).truncate(true).open(&temp_path)?;
-    file.write_all(bytes)?;
+    let file = options.write(true).create(true).truncate(true).open(&temp_path)?;
+    let mut writer = BufWriter::new(&file);
+    write(&mut writer)?;
+    writer.flush()?;
     file.sync_all()?;
     std::fs::rename(&temp_path, &path)?;
     // Sync the folder's parent too, because the folder itself may have just been created.

@@ -3,6 +3,7 @@
 mod cold_reads;
 mod hit_allocations;
 mod proxy_allocations;
+mod pull_memory;
 #[path = "../support/mod.rs"]
 mod support;
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quick_cache::DefaultHashBuilder;
+use serde::Serializer as _;
 use straightway_mirrors::ArtifactName;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use super::clients::ClientList;
 use super::{LATEST_CLIENTS, Pull, PullCoverage, PullStats, VersionKey};
 use crate::clock::now_ms;
-use crate::store::replace::replace_file;
+use crate::store::replace::replace_file_with;
 
 /// Maximum number of versions whose pulls are remembered.
 const MAX_VERSIONS: usize = 32 * 1024;
@@ -198,20 +199,27 @@ impl PullTable {
     /// Writes all statistics to the file at `path`, replacing its contents. Blocks.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        let coverage = state.advance_coverage().clone();
-        let mut counts = SavedCounts::with_capacity(state.versions.len());
+        let mut keys = Vec::with_capacity(state.versions.len());
         for (key, version) in &mut state.versions {
             version.save_state = PullSaveState::NoPull;
-            counts.push((VersionKey::clone(key), version.stats_to_write(0)));
+            keys.push(Arc::clone(key));
         }
         state.pending_appends.clear();
         state.appended_entries = 0;
         state.is_dirty = false;
         state.saved_at = Some(Instant::now());
         drop(state);
-        let text =
-            format!("{}\n{}\n", serde_json::to_string(&counts)?, serde_json::to_string(&coverage)?);
-        replace_file(path, text.as_bytes()).inspect_err(|_| {
+        // One version at a time, because the text of a full table has over 40 MB. A pull in between is also queued for appending.
+        let counts = keys.iter().filter_map(|key| {
+            let stats = self.state.lock().versions.get_mut(key)?.stats_to_write(0);
+            Some((&**key, stats))
+        });
+        let saved = replace_file_with(path, |file| {
+            serde_json::Serializer::new(&mut *file).collect_seq(counts)?;
+            // Taken last, so that it has the gap of a version that was forgotten meanwhile.
+            writeln!(file, "\n{}", serde_json::to_string(&self.coverage())?)
+        });
+        saved.inspect_err(|_| {
             self.state.lock().saved_at = None;
             // Delete the outdated file. After a restart, it would wrongly show that there were no pulls since it was written.
             drop(std::fs::remove_file(path));
