@@ -36,6 +36,6 @@ async fn a_miss_and_hits_on_many_responses_allocate_little() {
     println!("allocations of a miss: {miss}, of a hit: {hit}");
     // With those that renew `Age`, which each response needs once a second.
     assert!(hit <= 14, "{hit} allocations for a hit");
-    assert!(miss <= 82, "{miss} allocations for a miss");
+    assert!(miss <= 80, "{miss} allocations for a miss");
     node.stop().await;
 }
