@@ -17,7 +17,6 @@ use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::import_link;
@@ -25,6 +24,7 @@ use super::keeps::member_token;
 use super::messages::{AdminBody, json_response};
 use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
+use super::transfer_queue::{Sender, TransferQueue, TransferTurn};
 use crate::artifacts::import_messages::{BundlePart, IDLE_TIMEOUT};
 use crate::artifacts::stock::OfflineSnapshot;
 use crate::auth::GuardedAction;
@@ -38,14 +38,7 @@ use crate::warm::{minutes_warning, parse_keep_time};
 /// error response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
-static TRANSFER_PERMITS: Semaphore = Semaphore::const_new(8);
-/// An [`Importer::Writer`] needs one of these too, so that it cannot keep admins from their transfers.
-static WRITER_PERMITS: Semaphore = Semaphore::const_new(6);
-/// Limits the transfers that wait for a permit, because each takes one of the listener's connections.
-static QUEUE_PLACES: Semaphore = Semaphore::const_new(128);
-/// How long a transfer waits for each of its permits. A command waits half an hour for the answer.
-const QUEUE_TIMEOUT: Duration = Duration::from_mins(14);
+static TRANSFERS: TransferQueue = TransferQueue::new();
 
 /// Maximum number of artifact versions listed in a message to the user.
 pub(super) const MAX_LISTED_VERSIONS: usize = 50;
@@ -77,7 +70,7 @@ struct ImportJob {
     purpose: ImportPurpose,
     is_dry_run: bool,
     unit_warning: Option<String>,
-    _permits: (SemaphorePermit<'static>, Option<SemaphorePermit<'static>>),
+    _turn: TransferTurn<'static>,
 }
 
 /// The response to an import.
@@ -124,12 +117,11 @@ async fn store(
     body: &mut Incoming,
     requester: &Requester,
 ) -> Result<Response<AdminBody>, Problem> {
-    // This one comes first, so that no waiting writer holds a turn of the admins.
-    let writer_permit = match importer {
-        Importer::Writer(_) => Some(acquire(&WRITER_PERMITS).await?),
-        Importer::Admin | Importer::RemoteAdmin => None,
+    let sender = match importer {
+        Importer::Writer(_) => Sender::Writer,
+        Importer::Admin | Importer::RemoteAdmin => Sender::Admin,
     };
-    let (proxy, mut operator, permit) = admit(node, head).await?;
+    let (proxy, mut operator, turn) = admit(node, head, sender).await?;
     let mut mode = ImportMode::Artifacts;
     let mut keep_time = None;
     let mut unit_warning = None;
@@ -194,7 +186,7 @@ async fn store(
         purpose,
         is_dry_run,
         unit_warning,
-        _permits: (permit, writer_permit),
+        _turn: turn,
     };
     if let Some(len) = head_bytes {
         return import_link::accept(head, has_seals, |link| {
@@ -354,16 +346,11 @@ fn format_versions(versions: &BTreeSet<String>) -> Option<String> {
 pub(super) async fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
-) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
+    sender: Sender,
+) -> Result<(&'a Arc<Proxy>, BundleOperator, TransferTurn<'static>), Problem> {
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxy().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
-    Ok((proxy, operator_of(node, &head.headers), acquire(&TRANSFER_PERMITS).await?))
-}
-
-async fn acquire(permits: &'static Semaphore) -> Result<SemaphorePermit<'static>, Problem> {
-    let busy_error = || Problem::busy("too many imports and exports are running; try again later");
-    let _place = QUEUE_PLACES.try_acquire().map_err(|_| busy_error())?;
-    timeout(QUEUE_TIMEOUT, permits.acquire()).await.ok().and_then(Result::ok).ok_or_else(busy_error)
+    Ok((proxy, operator_of(node, &head.headers), TRANSFERS.wait(sender).await?))
 }
 
 /// Builds the identity (host and token) with which an admin command reads stored files.

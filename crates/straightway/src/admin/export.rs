@@ -13,12 +13,13 @@ use straightway_artifacts::commands::{ExportRequest, PreparedExport};
 use straightway_mirrors::bundle::MAX_VERSION_FILES;
 use straightway_mirrors::record::encoded_path;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use super::bundles::{MAX_LISTED_VERSIONS, admit};
 use super::messages::{AdminBody, read_json_up_to, text_response};
 use super::pulse::{ActivityCounter, with_keepalive};
+use super::transfer_queue::{Sender, TransferTurn};
 use crate::artifacts::export_fields::{
     BUNDLE_LENGTH_HEADER, EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER,
     MISSING_MEMBERS_HEADER, PIECES_TYPE, WARNING_HEADER,
@@ -47,8 +48,8 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<AdminBody>, Problem> {
     let (head, body) = request.into_parts();
-    let (proxy, mut operator, permit) =
-        with_keepalive(&head.extensions, admit(node, &head)).await?;
+    let (proxy, mut operator, turn) =
+        with_keepalive(&head.extensions, admit(node, &head, Sender::Admin)).await?;
     let _long_request_permit = match body.size_hint().upper() {
         Some(..=MAX_SHORT_REQUEST_BYTES) => None,
         _ => Some(with_keepalive(&head.extensions, LONG_REQUEST_LOCK.acquire()).await),
@@ -79,7 +80,7 @@ pub(super) async fn answer(
         return Err(Problem::busy("the export was interrupted; try again"));
     };
     let PreparedExport { bundle, left_out, missing_members, mut warnings } = prepared?;
-    let mut response = stream_bundle(&head, bundle, &threads, permit);
+    let mut response = stream_bundle(&head, bundle, &threads, turn);
     let headers = response.headers_mut();
     headers.insert(LEFT_OUT_COUNT_HEADER, left_out.len().into());
     for name in left_out
@@ -107,7 +108,7 @@ fn stream_bundle(
     head: &Parts,
     bundle: BundleExport,
     threads: &Handle,
-    permit: SemaphorePermit<'static>,
+    turn: TransferTurn<'static>,
 ) -> Response<AdminBody> {
     let is_in_pieces = head.headers.get(ACCEPT).is_some_and(|accepted| accepted == PIECES_TYPE);
     let (media_type, length_header, max_tasks) = if is_in_pieces {
@@ -123,7 +124,7 @@ fn stream_bundle(
     let bytes = bundle.archive_len();
     let (sender, mut receiver) = mpsc::channel(4);
     threads.spawn(async move {
-        let _permit = permit;
+        let _turn = turn;
         match bundle.write_pieces(max_tasks, sender).await {
             Ok(hashed_bytes) => tracing::info!(artifacts, bytes, hashed_bytes, "export"),
             Err(error) => tracing::warn!(%error, "an export has failed"),

@@ -40,6 +40,7 @@ pub mod table;
 mod tags;
 mod ticker;
 mod top;
+mod transfer_queue;
 mod upgraded;
 mod verify;
 mod viewer;

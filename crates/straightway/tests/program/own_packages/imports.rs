@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use serde_json::json;
 use straightway_testing::http::Client;
+use straightway_testing::wait_until;
 
 use super::archives::{tarball, wheel};
 use super::packing::tar_gz_of;
@@ -95,8 +96,16 @@ fn one_wheel_under_several_names_is_restored_under_each() {
     }
 }
 
+fn has_answer(client: &Client) -> bool {
+    let socket = client.stream.get_ref();
+    socket.set_nonblocking(true).unwrap();
+    let has_bytes = socket.peek(&mut [0]).is_ok();
+    socket.set_nonblocking(false).unwrap();
+    has_bytes
+}
+
 #[test]
-fn more_imports_than_may_run_at_once_all_wait_for_their_turn() {
+fn imports_wait_for_their_turn_until_the_queue_is_full() {
     let site = Site::start("");
     let file = save(&site, wheel("acme-tools", "1.0", "py3-none-any", b""));
     site.run(&["import", &file]).unwrap();
@@ -108,9 +117,14 @@ fn more_imports_than_may_run_at_once_all_wait_for_their_turn() {
         client.send("POST", "/api/import", &[("content-length", &len)], None).unwrap();
         client
     };
-    let mut clients: Vec<_> = (0..20).map(begin).collect();
-    // The node has seen those heads by the time that it answers this.
-    site.run(&["ls"]).unwrap();
+    // Eight run, and 128 wait. No other one can have an answer before its bundle is sent.
+    let mut clients: Vec<_> = (0..8 + 128 + 1).map(begin).collect();
+    let mut refused = None;
+    wait_until("one import is refused", || {
+        refused = clients.iter().position(has_answer);
+        refused.is_some()
+    });
+    assert_eq!(clients.remove(refused.unwrap()).answer("POST").unwrap().status, 503);
     for client in &mut clients {
         client.stream.get_mut().write_all(&bundle).unwrap();
     }
