@@ -20,7 +20,7 @@ pub struct PageEntry<'a> {
     /// The URL of its file, as the page has it. A line has none, so its kind gives the path below the mirror.
     pub link: String,
     /// The JSON object, the HTML tag, or the line without its end.
-    pub(crate) text: &'a [u8],
+    pub text: &'a [u8],
 }
 
 /// How a kind of package finds the entries of its pages.

@@ -12,10 +12,11 @@ mod recorded;
 mod refused_login;
 mod release_tables;
 mod rules;
+mod version_documents;
 mod written;
 
 pub(crate) use self::indexes::PackageIndexes;
-pub(crate) use self::pages::{PackagePages, PageCaches};
+pub(crate) use self::pages::PackagePages;
 pub(crate) use self::parts::Packages;
 pub(crate) use self::recorded::RecordedPackage;
 pub(crate) use self::refused_login::revoke_package_access;

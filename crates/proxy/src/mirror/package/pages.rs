@@ -22,7 +22,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_mirrors::record::{
     PackagePage, PageAddition, PageEdits, PageMergeMode, PageWriter, RecordReason, StoredRecord,
 };
-use straightway_mirrors::{Resource, Rewrite, StorageForm};
+use straightway_mirrors::{ReleaseTable, Resource, Rewrite, StorageForm};
 
 use super::made_pages::{
     MadePage, MadePages, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
@@ -339,9 +339,15 @@ impl PackagePages<'_> {
         listing.is_some_and(|listing| listing.names_package)
     }
 
+    /// Reads a page of the requested package.
+    pub(super) async fn table_of(&self, page: PageSource) -> Option<ReleaseTable> {
+        page.into_table(self.lookup.client_request.family()?, self.lookup.mirror_request.path())
+            .await
+    }
+
     /// Opens the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
     /// former paths.
-    async fn last_page(&self, former_links: Option<u8>) -> Option<PageSource> {
+    pub(super) async fn last_page(&self, former_links: Option<u8>) -> Option<PageSource> {
         let mut request = self.lookup.client_request.subrequest(Method::GET, HeaderMap::new());
         request.client.takes_mapped = false;
         request.client.former_links = former_links;

@@ -11,6 +11,7 @@ use super::installs::Installs;
 use super::pages::PageCaches;
 use super::release_tables::ReleaseTables;
 use super::rules::VersionRules;
+use super::version_documents::VersionDocuments;
 use crate::mirror::entries::{MirrorEntries, MirrorResult};
 use crate::mirror::kept::OwnNames;
 use crate::mirror::server_handle::ServerHandle;
@@ -25,6 +26,7 @@ pub(crate) struct Packages {
     pub(crate) installs: Arc<InstallPrefetcher>,
     pub(crate) rules: Arc<VersionRules>,
     pub(crate) pages: PageCaches,
+    pub(crate) version_documents: VersionDocuments,
 }
 
 impl Packages {
@@ -44,7 +46,13 @@ impl Packages {
             installs: Installs::default(),
             tasks,
         });
-        Self { indexes, installs, rules, pages: PageCaches::new(tables) }
+        Self {
+            indexes,
+            installs,
+            rules,
+            pages: PageCaches::new(tables),
+            version_documents: VersionDocuments::new(),
+        }
     }
 
     /// Answers a request for a package index or for a file listed in an index.

@@ -215,8 +215,7 @@ impl MirrorService {
                 None => lookup.answer_member(step).await,
             };
         }
-        let substitutes =
-            Substitutes { lookup: &lookup, hub: &self.hub, page_caches: &self.packages.pages };
+        let substitutes = Substitutes { lookup: &lookup, hub: &self.hub, packages: &self.packages };
         if lookup.warms_for_any_host() {
             let response = match Box::pin(lookup.fetch_for_any_host()).await {
                 Some(response) => response,

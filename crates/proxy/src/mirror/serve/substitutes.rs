@@ -20,7 +20,7 @@ use crate::mirror::kept::RecordRole;
 use crate::mirror::lookup::{
     ResourceLookup, SUBSTITUTE_DELAY, indicates_outage, is_valid_for_all_clients,
 };
-use crate::mirror::package::{PackagePages, PageCaches, RecordedPackage, WrittenIndexes};
+use crate::mirror::package::{PackagePages, Packages, RecordedPackage, WrittenIndexes};
 use crate::mirror::responses::{GeneratedFromList, ResponseDependencies, local_response, stand_in};
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
@@ -30,11 +30,13 @@ use crate::upstream::{OriginError, StatusClass};
 
 /// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
 /// stale response.
-const SUBSTITUTES: [Substitute; 11] = [
+const SUBSTITUTES: [Substitute; 13] = [
     Substitute::WrittenForStored,
+    Substitute::TagOnPage,
     Substitute::Record,
     Substitute::OtherRevision,
     Substitute::OtherFormat,
+    Substitute::VersionOnPage,
     Substitute::Public,
     Substitute::Alternative,
     Substitute::Written,
@@ -48,6 +50,8 @@ const SUBSTITUTES: [Substitute; 11] = [
 pub(crate) enum Substitute {
     /// An index of plain files that an offline node writes from its records, and that has precedence over a stored one.
     WrittenForStored,
+    /// The document of the version that has a tag. The package's page decides which one that is, as it does for the clients that read it.
+    TagOnPage,
     /// A response built from artifact records and their cached files.
     Record,
     /// The same file from another revision, or a response generated from the commit's file list.
@@ -55,6 +59,8 @@ pub(crate) enum Substitute {
     /// The requested document in another `Accept` format. Failing that, the copy that the `warm` command stored, whose links are not
     /// rewritten for a particular host name.
     OtherFormat,
+    /// The document of one version, taken from its package's page. A record comes first, because the page may be abbreviated.
+    VersionOnPage,
     /// The response that an anonymous client would get. Some clients, such as dockerd, send their Docker Hub credentials to every mirror,
     /// so the service may refuse them even for public content.
     Public,
@@ -96,7 +102,7 @@ enum SubstituteReason {
 pub(super) struct Substitutes<'a> {
     pub(super) lookup: &'a ResourceLookup<'a>,
     pub(super) hub: &'a Hub,
-    pub(super) page_caches: &'a PageCaches,
+    pub(super) packages: &'a Packages,
 }
 
 impl<'a> Substitutes<'a> {
@@ -105,11 +111,11 @@ impl<'a> Substitutes<'a> {
     }
 
     fn pages(&self) -> PackagePages<'a> {
-        PackagePages { lookup: self.lookup, caches: self.page_caches }
+        PackagePages { lookup: self.lookup, caches: &self.packages.pages }
     }
 
     fn written(&self) -> WrittenIndexes<'a> {
-        WrittenIndexes { lookup: self.lookup, caches: &self.page_caches.written }
+        WrittenIndexes { lookup: self.lookup, caches: &self.packages.pages.written }
     }
 
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
@@ -293,6 +299,8 @@ impl<'a> Substitutes<'a> {
         use SubstituteReason::{NotAcceptable, Outage, PackagePage, Refused, Stale, Withdrawn};
         let mark =
             |fallback: Option<_>| fallback.map(|response| self.lookup.mark_as_substitute(response));
+        let from_page = || self.packages.version_documents.answer(self.pages()).map(mark).boxed();
+        let is_offline = self.lookup.client_request.is_offline();
         Some(match (substitute, shortfall) {
             (Substitute::WrittenForStored, Outage | Stale(..)) => {
                 async { self.written().answer(true).await }.boxed()
@@ -330,6 +338,11 @@ impl<'a> Substitutes<'a> {
                     result.ok_or_log("a document cannot be fetched in its other format")?
                 })
                 .boxed(),
+            (Substitute::TagOnPage, Outage) if !self.names_version() => from_page(),
+            (Substitute::TagOnPage, Stale(..)) if is_offline && !self.names_version() => {
+                from_page()
+            }
+            (Substitute::VersionOnPage, Outage) if self.names_version() => from_page(),
             (Substitute::Public, Withdrawn(_)) => self.stored_for_anonymous().boxed(),
             (Substitute::Public, Refused) => self
                 .answer_anonymously()
@@ -345,7 +358,7 @@ impl<'a> Substitutes<'a> {
             }
             .boxed(),
             (Substitute::StandIn, Outage) => async { self.stand_in() }.map(mark).boxed(),
-            (Substitute::Absent, Outage) if self.lookup.client_request.is_offline() => {
+            (Substitute::Absent, Outage) if is_offline => {
                 async { self.not_found_if_absent(&OriginError::Offline.to_string()).await }.boxed()
             }
             (Substitute::Absent, Outage) => self.not_found_if_unsigned().boxed(),
@@ -373,6 +386,12 @@ impl<'a> Substitutes<'a> {
                 .await
                 .ok()?,
         }
+    }
+
+    fn names_version(&self) -> bool {
+        let place = &self.lookup.mirror_request.located.place;
+        let subject = self.lookup.client_request.preset().and_then(|preset| preset.subject(place));
+        subject.is_some_and(|subject| subject.version.is_some())
     }
 
     fn stand_in(&self) -> Option<ProxyResponse> {

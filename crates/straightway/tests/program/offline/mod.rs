@@ -17,6 +17,7 @@ mod removals;
 mod republished;
 mod route_edits;
 mod tags;
+mod version_documents;
 
 use crate::origins::releases::{Release, Services, Source};
 use crate::origins::site::Site;

@@ -77,9 +77,9 @@ fn pnpm_installs_from_verdaccio() {
         start(&Site::new()).serves(PNPM);
         start(&Site::new()).serves_after(NPM, PNPM);
         start(&Site::new()).serves_after(PNPM, NPM);
-        // pnpm then asks for `NAME/latest`, which the second site answers from its records.
+        // pnpm then asks for `NAME/latest`, which npm has left in no cache.
         let at_any_age = format!("export pnpm_config_minimum_release_age=0{PNPM}");
-        start(&Site::new()).serves_at_both_sites(&at_any_age);
+        start(&Site::new()).serves_after(NPM, &at_any_age);
     }
 }
 

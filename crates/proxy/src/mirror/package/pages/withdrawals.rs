@@ -120,12 +120,6 @@ impl PackagePages<'_> {
         is_fetched
     }
 
-    /// Reads a page of the requested package.
-    pub(super) async fn table_of(&self, page: PageSource) -> Option<ReleaseTable> {
-        page.into_table(self.lookup.client_request.family()?, self.lookup.mirror_request.path())
-            .await
-    }
-
     /// Asks the service for the page, and has the ledger follow its answer.
     async fn settle_doubts(&self, records: &RecordReader<'_>) {
         let path = self.lookup.node_path();
