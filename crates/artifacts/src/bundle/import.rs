@@ -288,9 +288,10 @@ pub(super) fn find_sites(
         };
         let route = site.route().clone();
         let path = record.mirror.clone().unwrap_or_default();
-        let joins_other_index = record.kind.family().is_package()
-            && record.index.is_none()
-            && route.settings.path != path;
+        // A further Python index keeps its folder at any mirror. The folders of plain files are those that any archive has.
+        let family = record.kind.family();
+        let stays_apart = record.index.is_some() && family.plain_files().is_none();
+        let joins_other_index = family.is_package() && !stays_apart && route.settings.path != path;
         if record.is_extra && joins_other_index && operator.route.is_none() {
             return Err(TransferError::NoIndex(record.name(), path));
         }

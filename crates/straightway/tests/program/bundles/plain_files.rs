@@ -68,6 +68,24 @@ fn a_private_channel_has_rows_behind_an_open_route_to_its_origin() {
 }
 
 #[test]
+fn the_packages_of_a_further_mirror_need_its_route_or_a_chosen_one() {
+    let dir = folder();
+    let dir = dir.path();
+    let [main, further] = [(); 2].map(|()| service());
+    let further_route =
+        format!("[[route]]\nmirror = 'conda'\npath = '/further/'\norigin = '{}'", further.url());
+    let near = node(dir, "near", &main.url(), &[("conda", &further_route)], &[]);
+    let far = node(dir, "far", &main.url(), &[("conda", "")], &["--offline"]);
+    keep(&near, dir, &format!("@EXPLICIT\n{}/team/noarch/{PACKAGE}\n", further.url()));
+    let bundle = done(run(&near, dir, &["export", "--kept", "-o", "-"], b""));
+    let status = || far.client().get(&format!("/conda/team/noarch/{PACKAGE}")).unwrap().status;
+    assert_refused(&run(&far, dir, &["import", "-"], &bundle), "add that route");
+    assert_eq!(status(), 404);
+    done(run(&far, dir, &["import", "-", "--route", "conda"], &bundle));
+    assert_eq!(status(), 200);
+}
+
+#[test]
 fn the_warning_for_a_package_apart_from_its_index_names_base_url() {
     let dir = folder();
     let service = service();
