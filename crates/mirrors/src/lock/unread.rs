@@ -69,7 +69,11 @@ const LINE_FORMATS: Formats = &[
     (&["Desired=Unknown/"], "the output of `dpkg -l`", APT_ADVICE),
     (&["Reading package lists"], "output of apt without URLs", APT_ADVICE),
     (&["Listing..."], "the output of `apt list`", APT_ADVICE),
-    (&["List of packages in environment"], "the table of `micromamba list`", LIST_URLS_ADVICE),
+    (
+        &["List of packages in environment"],
+        "the table of `micromamba list`",
+        "list the URLs with `micromamba env export --explicit --md5`",
+    ),
     (&["The following files have been resolved"], "the output of Maven", MAKE_SUMS_ADVICE),
     (&["PODS:"], "Podfile.lock", GIVE_LOCK_ADVICE),
     (&["%{"], "Elixir's mix.lock", GIVE_LOCK_ADVICE),

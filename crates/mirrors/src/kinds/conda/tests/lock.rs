@@ -267,6 +267,7 @@ fn an_error_says_what_to_do() {
         ("name: app\ndependencies:\n- python".into(), "make a lock with `conda-lock`"),
         ("[workspace]\nchannels = []\n[package]".into(), "`pixi lock`"),
         ("# $ conda create\n# platform: linux-64\na=1=0".into(), "`conda list --explicit --md5`"),
+        ("List of packages in environment: \"/a\"\n".into(), "`micromamba env export --explicit"),
     ] {
         let text = with_hashes(&text);
         assert_refused(&text, expected);
