@@ -447,7 +447,7 @@ pub(crate) fn route_conflict_warning(
     {
         let name = name(conflict_index);
         return Some(format!(
-            "no request gets here, because {name} takes them all; put the narrower route first"
+            "no request gets here, because {name} takes them all; put the narrower route first, or remove one"
         ));
     }
     if let Some(conflict_index) =
