@@ -168,6 +168,7 @@ impl PullTable {
         for line in lines.filter(|line| line.ends_with(b"\n")) {
             saved_counts.extend(serde_json::from_slice::<SavedCounts>(line)?);
         }
+        drop(bytes);
         let mut state = self.state.lock();
         state.coverage = coverage.unwrap_or_default();
         state.coverage.resume(now_ms());
