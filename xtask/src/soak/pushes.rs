@@ -67,8 +67,11 @@ impl Pipeline<'_> {
             client.request(method, target, &[("content-type", media_type)], Some(body))
         });
         // A purge of everything spares the images, but not the uploads for the next one.
-        let lacks_upload =
-            result.as_ref().is_ok_and(|answer| matches!(answer.status, 400 | 403 | 404));
+        let lacks_upload = result.as_ref().is_ok_and(|answer| {
+            matches!(answer.status, 400 | 404)
+                || answer.status == 403
+                    && String::from_utf8_lossy(&answer.body).contains("evicted or purged")
+        });
         if lacks_upload && deployment.kept.may_be_purged_since(began) {
             report.count("pushes that met a purge of all");
             return None;
