@@ -147,7 +147,7 @@ fn parse_overrides(query: &Query) -> Result<HeaderMap, S3Error> {
     for (parameter, value) in query.pairs().filter(|(_, value)| !value.is_empty()) {
         let Some(name) = parameter.strip_prefix("response-") else { continue };
         let name = OVERRIDABLE_HEADERS.into_iter().find(|known| *known == name);
-        let Some((name, value)) = name.zip(HeaderValue::from_str(value).ok()) else {
+        let Some((name, value)) = name.zip(HeaderValue::from_bytes(value.as_bytes()).ok()) else {
             let message =
                 format!("{parameter} is unknown or has a control character; leave it out");
             return Err(S3Error::invalid_argument(message));

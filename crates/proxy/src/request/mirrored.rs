@@ -287,7 +287,7 @@ pub(crate) fn has_only_xet_hash(headers: &HeaderMap) -> bool {
 
 /// Sets the header `name` to `text`. Does nothing if `text` is not a valid header value.
 pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, text: String) {
-    if let Ok(value) = text.try_into() {
+    if let Ok(value) = text.into_bytes().try_into() {
         headers.insert(name, value);
     }
 }

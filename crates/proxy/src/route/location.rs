@@ -22,7 +22,10 @@ impl Route {
         if self.settings.mirror.is_some() {
             let url =
                 resolve_reference(&self.url_of(&sent_target.key).parse().ok()?, url.as_bytes())?;
-            return format!("{}{fragment}", self.path_for_client(&url)?).try_into().ok();
+            return format!("{}{fragment}", self.path_for_client(&url)?)
+                .into_bytes()
+                .try_into()
+                .ok();
         }
         let url: Uri = url.parse().ok()?;
         let scheme = url.scheme()?;
@@ -73,6 +76,7 @@ impl Route {
             &self.settings.unkeyed_query,
         );
         format!("{path_prefix}{path}{query}{fragment}")
+            .into_bytes()
             .try_into()
             .ok()
             .filter(|_| is_inside && filtered_query == query)

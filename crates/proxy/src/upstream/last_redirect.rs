@@ -109,7 +109,7 @@ impl LastRedirect {
         straightway_caching::remove_hop_by_hop(&mut headers);
         headers.remove(ETAG);
         headers.extend(link.version.clone());
-        headers.insert(LOCATION, link.target.url.to_string().try_into().ok()?);
+        headers.insert(LOCATION, link.target.url.to_string().into_bytes().try_into().ok()?);
         Some(headers)
     }
 

@@ -412,7 +412,9 @@ impl Client {
     pub(super) fn authorization_header(
         &self,
     ) -> Option<Result<HeaderValue, http::header::InvalidHeaderValue>> {
-        self.token.as_ref().map(|token| format!("Bearer {}", token.expose()).parse())
+        self.token
+            .as_ref()
+            .map(|token| format!("Bearer {}", token.expose()).into_bytes().try_into())
     }
 
     async fn connect(&self, authority: &str) -> Result<Pin<Box<dyn ByteStream>>, ClientError> {

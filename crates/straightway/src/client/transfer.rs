@@ -157,7 +157,8 @@ async fn put(
 fn build_put_headers(options: &PutOptions) -> Result<HeaderMap, ClientError> {
     let mut headers = HeaderMap::new();
     let mut insert = |name: header::HeaderName, what, value: String| {
-        let value = HeaderValue::try_from(value).map_err(|_| ClientError::Header { what })?;
+        let value =
+            HeaderValue::try_from(value.into_bytes()).map_err(|_| ClientError::Header { what })?;
         headers.insert(name, value);
         Ok::<_, ClientError>(())
     };

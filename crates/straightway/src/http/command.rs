@@ -177,7 +177,7 @@ fn retry_response(resolved_key: &ResolvedKey) -> Result<Response<Body>, Problem>
     for (name, text) in
         [(RETRY_HOST_HEADER, &resolved_key.host), (RETRY_TARGET_HEADER, &resolved_key.target)]
     {
-        let value = HeaderValue::from_str(text).map_err(|_| Problem::not_found())?;
+        let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| Problem::not_found())?;
         response.headers_mut().insert(name, value);
     }
     // Forbid caching, because this response depends on the `straightway-command` request header.

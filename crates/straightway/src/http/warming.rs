@@ -163,7 +163,7 @@ pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Optio
 pub(crate) fn mirror_path_response(path: Option<String>) -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::NO_CONTENT;
-    if let Some(Ok(path)) = path.map(HeaderValue::try_from) {
+    if let Some(Ok(path)) = path.map(|path| HeaderValue::try_from(path.into_bytes())) {
         response.headers_mut().insert(MIRROR_PATH_HEADER, path);
     }
     response

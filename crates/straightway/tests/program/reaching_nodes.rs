@@ -101,7 +101,7 @@ fn certificates_that_the_system_trusts_need_no_option() {
 #[test]
 fn a_refusal_is_reported_once_and_names_the_option_that_helps() {
     let dir = scratch();
-    std::fs::write(dir.path().join("token"), "\u{feff}s3cret\r\n").expect("written");
+    std::fs::write(dir.path().join("token"), "\u{feff}s3crét\r\n").expect("written");
     std::fs::write(dir.path().join("other"), "other").expect("written");
     let token = dir.path().join("token").display().to_string();
     let node =

@@ -136,3 +136,19 @@ fn the_node_is_a_proxy_for_named_hosts_only() {
         assert_eq!(ask(&node, target).0, status, "{target}");
     }
 }
+
+#[test]
+fn the_headers_of_a_route_may_have_any_letters() {
+    let (_kept, node) = front(
+        r#"
+        [[route]]
+        origin = "ORIGIN"
+        request_headers = { x-site = "Zürich" }
+        response_headers = { x-site = "Genève" }
+        "#,
+        &[],
+    );
+    let answer = node.client().get("/x").expect("an answer");
+    assert!(answer.text().contains("x-site: Zürich\n"), "{}", answer.text());
+    assert_eq!(answer.header("x-site"), Some("Genève"));
+}

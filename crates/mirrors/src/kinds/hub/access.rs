@@ -42,7 +42,7 @@ pub(super) fn refusal(path: &str, message: &str) -> Response<String> {
     } else {
         forbidden("application/json", json!({ "error": message, "message": message }).to_string())
     };
-    if let Ok(value) = message.try_into() {
+    if let Ok(value) = message.as_bytes().try_into() {
         response.headers_mut().insert("x-error-message", value);
     }
     response

@@ -312,7 +312,7 @@ fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue>
     let commit = header(headers, COMMIT_HEADER)?;
     path_at_commit(client.path, commit)?;
     let path = client.target.split('?').next()?;
-    format!("{}{}", client.node, pin_to_commit(path, Some(commit))).try_into().ok()
+    format!("{}{}", client.node, pin_to_commit(path, Some(commit))).into_bytes().try_into().ok()
 }
 
 /// Replaces the branch or tag in a file's `resolve/` path with `commit`.

@@ -294,7 +294,7 @@ pub(crate) fn map_links(headers: &mut HeaderMap, map: impl Fn(&str) -> Option<St
             let mapped = target.and_then(|(link, rest)| Some(format!("{}>{rest}", map(link)?)));
             mapped.unwrap_or_else(|| part.to_owned())
         });
-        if let Ok(mapped) = parts.collect::<Vec<_>>().join("<").try_into() {
+        if let Ok(mapped) = parts.collect::<Vec<_>>().join("<").into_bytes().try_into() {
             *line = mapped;
         }
     }

@@ -36,7 +36,7 @@ impl HubReader<'_> {
             to_stale_response(self.client_request, redirect.body(String::new()).ok()?);
         // Set `Location` after building the response, because the constructor would treat it as a path on the origin.
         let location = format!("{}{new_path}", route.settings.path);
-        response.head.headers_mut().insert(LOCATION, location.try_into().ok()?);
+        response.head.headers_mut().insert(LOCATION, location.into_bytes().try_into().ok()?);
         Some(response)
     }
 

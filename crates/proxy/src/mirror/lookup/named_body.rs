@@ -219,8 +219,10 @@ impl ResourceLookup<'_> {
         let bound_path = preset
             .bound_path(&client)
             .filter(|bound_path| current_path().as_ref() != Some(bound_path))?;
-        let location =
-            format!("{}{bound_path}", self.client_request.route_path()).try_into().ok()?;
+        let location = format!("{}{bound_path}", self.client_request.route_path())
+            .into_bytes()
+            .try_into()
+            .ok()?;
         let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
         let mut response =
             ProxyResponse::new(self.client_request, Response::new(()), ProxyBody::Empty, result);

@@ -104,7 +104,7 @@ fn map_header(
 ) {
     if let Some(value) = headers.get_mut(name)
         && let Some(text) = value.to_str().ok().and_then(map)
-        && let Ok(mapped) = HeaderValue::try_from(text)
+        && let Ok(mapped) = HeaderValue::try_from(text.into_bytes())
     {
         *value = mapped;
     }

@@ -58,7 +58,7 @@ impl ExplainRequest {
 /// Parses a `Name: value` header line. The error message does not quote the line, which may contain a password.
 pub(crate) fn parse_header_line(line: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
     let parsed = line.split_once(':').and_then(|(name, value)| {
-        Some((name.trim().parse().ok()?, HeaderValue::from_str(value.trim()).ok()?))
+        Some((name.trim().parse().ok()?, HeaderValue::from_bytes(value.trim().as_bytes()).ok()?))
     });
     parsed.ok_or("a header is not valid; write it as \"Name: value\"")
 }

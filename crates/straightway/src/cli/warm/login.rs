@@ -46,7 +46,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 fn header(key: &'static str, text: &str) -> Result<HeaderValue, ConfigError> {
-    let mut value = HeaderValue::from_str(text).map_err(|_| ConfigError::Value {
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| ConfigError::Value {
         key,
         message: "holds a line break or another control character; take it out".into(),
     })?;

@@ -37,7 +37,8 @@ fn verify(signature: &Signature<'_>, tokens: &Tokens) -> Result<HeaderValue, S3E
     for secret in tokens.secrets_named(signature.key_id()) {
         if let Err(error) = signature.verify(secret.expose().as_bytes(), now_seconds) {
             refusal = error;
-        } else if let Ok(mut bearer) = HeaderValue::try_from(format!("Bearer {}", secret.expose()))
+        } else if let Ok(mut bearer) =
+            HeaderValue::try_from(format!("Bearer {}", secret.expose()).into_bytes())
         {
             bearer.set_sensitive(true);
             return Ok(bearer);

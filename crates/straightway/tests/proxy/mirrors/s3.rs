@@ -11,7 +11,7 @@ use crate::origins::s3::{S3Client, elements};
 use crate::origins::site::{Site, wait_until_idle};
 use crate::origins::{Reply, is_hit};
 
-const SECRET: &str = "team-0123456789abcdef";
+const SECRET: &str = "équipe-0123456789abcdef";
 
 /// Further keys of the route may follow.
 pub(super) fn settings(hub: &Publisher) -> String {
@@ -192,6 +192,15 @@ fn the_reader_of_a_removed_commit_of_an_own_model_gets_errors() {
     assert_eq!(client.list("org/m"), ["NoSuchKey"]);
     assert!(client.list("").is_empty());
     assert_eq!(S3Client::signing(&site.node, "other", "any").read("org/m/README.md"), "new");
+}
+
+#[test]
+fn a_link_may_name_its_download_in_any_letters() {
+    let hub = hub_with(&["org/m"]);
+    let site = Site::connected(&settings(&hub));
+    let link = "org/m/a?response-content-disposition=attachment%3Bfilename%3Dmod%C3%A8le";
+    let answer = S3Client::anonymous(&site.node).request("GET", link, &[]);
+    assert_eq!(answer.header("content-disposition"), Some("attachment;filename=modèle"));
 }
 
 #[test]

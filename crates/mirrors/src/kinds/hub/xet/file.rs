@@ -63,7 +63,7 @@ pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, xet_threshold:
             let path = client.target.split('?').next()?;
             let commit = HubRequest::commit_of(headers).unwrap_or_default();
             let link = format!("<{}{path}?{TOKEN_QUERY}{commit}>; rel=\"xet-auth\"", client.node);
-            Some((file.hash.try_into().ok()?, link.try_into().ok()?))
+            Some((file.hash.try_into().ok()?, link.into_bytes().try_into().ok()?))
         });
     headers.remove(XET_HASH_HEADER);
     headers.remove(LINK);

@@ -140,7 +140,7 @@ impl XetMirrorClient<'_> {
         let route = &self.request.route;
         let (host, _) = self.request.client_url();
         let sensitive_value = |text: &Option<String>| {
-            let mut value = HeaderValue::try_from(text.as_ref()?).ok()?;
+            let mut value = HeaderValue::from_bytes(text.as_ref()?.as_bytes()).ok()?;
             value.set_sensitive(true);
             Some(value)
         };

@@ -104,7 +104,9 @@ impl XetService {
         let parsed_request = xet_request(route, &request.method, &request.uri)?;
         let XetTicket { target, login, .. } =
             self.decrypt_ticket(route, &parsed_request, &request.headers)?;
-        let token = login.at_node.and_then(|token| Some((AUTHORIZATION, token.try_into().ok()?)));
+        let token = login
+            .at_node
+            .and_then(|token| Some((AUTHORIZATION, token.into_bytes().try_into().ok()?)));
         Some((
             format!("{}{target}", route.settings.path).parse().ok()?,
             token.into_iter().collect(),

@@ -265,8 +265,9 @@ fn head_of(
     len: u64,
 ) -> Result<Stored, TransferError> {
     let mirror_request = request.mirror_request.as_ref().ok_or(TransferError::Interrupted)?;
-    let parse_line =
-        |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
+    let parse_line = |(name, value): &(String, String)| {
+        Some((name.parse().ok()?, value.as_bytes().try_into().ok()?))
+    };
     let mut headers: HeaderMap = header_lines.iter().filter_map(parse_line).collect();
     headers.insert(CONTENT_LENGTH, len.into());
     headers.entry(IMPORTED_HEADER).or_insert(HeaderValue::from_static("1"));

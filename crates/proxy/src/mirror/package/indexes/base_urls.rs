@@ -100,7 +100,7 @@ impl PackageIndexes {
         let location = url.and_then(|url| {
             let at_node = request.route.path_for_client(&url);
             let location = at_node.map_or(url.to_string(), |path| request.public_url() + &path);
-            HeaderValue::try_from(location).ok()
+            HeaderValue::try_from(location.into_bytes()).ok()
         });
         let mut answer = Response::new("");
         *answer.status_mut() =

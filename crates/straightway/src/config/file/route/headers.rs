@@ -50,7 +50,7 @@ pub(super) fn read_header_changes(
                     "write the value in quotes, or false to remove the header",
                 );
             }
-            (_, Some(text)) => match HeaderValue::from_str(&text) {
+            (_, Some(text)) => match HeaderValue::from_bytes(text.as_bytes()) {
                 Ok(text) => changes.set.push((name, text)),
                 Err(_) => findings.add_error(
                     &value.span(),

@@ -22,7 +22,7 @@ pub(super) fn read_credentials(file: &str) -> Result<Option<HeaderValue>, String
         .or_else(|reason| token_file::read_first_token(&parse_path(file)).ok_or(reason))?;
     let credentials =
         Credentials::parse(secret.expose()).map_err(|reason| format!("{file} {reason}"))?;
-    let mut value = HeaderValue::try_from(credentials.to_header())
+    let mut value = HeaderValue::try_from(credentials.to_header().into_bytes())
         .map_err(|_| format!("{file} holds characters that no header has; put a token in it"))?;
     value.set_sensitive(true);
     Ok(Some(value))

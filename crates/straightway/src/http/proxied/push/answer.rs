@@ -116,5 +116,7 @@ fn headers_of(
     fields: impl IntoIterator<Item = Field>,
 ) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
     let fields = fields.into_iter();
-    fields.filter_map(|(name, text)| Some((HeaderName::from_static(name), text.try_into().ok()?)))
+    fields.filter_map(|(name, text)| {
+        Some((HeaderName::from_static(name), text.into_bytes().try_into().ok()?))
+    })
 }
