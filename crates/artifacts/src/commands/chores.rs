@@ -175,13 +175,14 @@ impl Chores {
     /// # Errors
     /// A member does not answer.
     async fn free_unreferenced_blobs(&self, blobs: &BTreeSet<String>) -> Result<(), KeepError> {
-        let (referenced_blobs, missing_members) =
-            self.finder.with_inventory(|inventory| inventory.referenced_blobs()).await?;
+        let blobs = blobs.clone();
+        let (unreferenced_blobs, missing_members) =
+            self.finder.with_inventory(|inventory| inventory.unreferenced_blobs(blobs)).await?;
         if let Some(member) = missing_members.into_iter().next() {
             return Err(KeepError::MemberUnreachable(member.reason));
         }
-        let unreferenced_blobs = blobs.iter().filter(|blob| !referenced_blobs.contains(*blob));
-        let discards = unreferenced_blobs.map(|blob| Discard::Stem(blob.as_str().into())).collect();
+        let discards =
+            unreferenced_blobs.iter().map(|blob| Discard::Stem(blob.as_str().into())).collect();
         let command = Command::Remove(Removal { discards, ..Removal::default() });
         let stamp = Requester::default().stamp(now_ms());
         self.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)

@@ -104,18 +104,25 @@ impl Inventory<'_> {
         kind: &'static dyn Preset,
     ) -> Result<Vec<RecordRemoval>, InventoryError> {
         let mut removals = Vec::new();
-        self.for_each_repository(&ArtifactName::all(kind), &mut |repository, artifacts| {
-            let mut versions: BTreeSet<_> =
-                repository.records_by_version().into_keys().map(str::to_owned).collect();
-            for used_version in artifacts
-                .iter()
-                .flat_map(|artifact| &artifact.revision)
-                .chain(repository.keeps.iter().map(|keep| &keep.version))
-            {
-                versions.remove(used_version);
-            }
-            removals.extend(RecordRemoval::for_repository(repository, versions, BTreeSet::new()));
-        })?;
+        self.without_pulls().for_each_repository(
+            &ArtifactName::all(kind),
+            &mut |repository, artifacts| {
+                let mut versions: BTreeSet<_> =
+                    repository.records_by_version().into_keys().map(str::to_owned).collect();
+                for used_version in artifacts
+                    .iter()
+                    .flat_map(|artifact| &artifact.revision)
+                    .chain(repository.keeps.iter().map(|keep| &keep.version))
+                {
+                    versions.remove(used_version);
+                }
+                removals.extend(RecordRemoval::for_repository(
+                    repository,
+                    versions,
+                    BTreeSet::new(),
+                ));
+            },
+        )?;
         Ok(removals)
     }
 
@@ -222,13 +229,20 @@ impl Inventory<'_> {
         Ok(plan)
     }
 
-    /// Returns the keys of the blobs that cached URLs still refer to. If all of a blob's URLs are kept (protected from eviction), the
-    /// result may omit the blob, because the ledger tracks it separately.
-    pub(crate) fn referenced_blobs(&self) -> Result<HashSet<String>, InventoryError> {
-        let mut blobs = HashSet::new();
+    /// Returns those of `blobs` that no cached URL refers to. The result may have a blob whose URLs are all kept, because the ledger protects
+    /// that one.
+    pub(crate) fn unreferenced_blobs(
+        &self,
+        mut blobs: BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, InventoryError> {
         for kind in self.kinds().into_iter().filter(|kind| kind.family().shares_blobs()) {
-            let empty_selection = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
-            blobs.extend(self.plan_removal(&empty_selection, false)?.spared_stems);
+            // A blob's key begins with the root of its URLs, so the removal of an image needs no scan of the models.
+            let prefixes = self.caches.local.routes().key_prefixes_of(kind);
+            if blobs.iter().any(|blob| prefixes.iter().any(|prefix| blob.starts_with(prefix))) {
+                let nothing = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
+                let referenced = self.without_pulls().plan_removal(&nothing, false)?.spared_stems;
+                blobs.retain(|blob| !referenced.contains(blob));
+            }
         }
         Ok(blobs)
     }

@@ -44,6 +44,7 @@ pub struct Inventory<'a> {
     pub(crate) is_wanted: &'a dyn Fn(&str) -> bool,
     /// Limits the artifacts to those that one client may read.
     view: Option<&'a ReaderView>,
+    skips_pulls: bool,
 }
 
 /// The size of the file that a cached URL maps to, and how much of the file is stored.
@@ -62,11 +63,24 @@ impl<'a> Inventory<'a> {
         memory: &'a WithdrawalMemory,
     ) -> Self {
         let withdrawals = WithdrawalSearch::new(caches, holdings, memory);
-        Self { caches, holdings, withdrawals, prefixes: &[], is_wanted: &|_| true, view: None }
+        Self {
+            caches,
+            holdings,
+            withdrawals,
+            prefixes: &[],
+            is_wanted: &|_| true,
+            view: None,
+            skips_pulls: false,
+        }
     }
 
     pub(crate) fn seen_through(self, view: Option<&'a ReaderView>) -> Self {
         Self { view, ..self }
+    }
+
+    /// For a scan that reads no pulls. The members then need not send theirs, which are tens of megabytes with a full table.
+    pub(super) fn without_pulls(self) -> Self {
+        Self { skips_pulls: true, ..self }
     }
 
     /// Returns the distinct kinds of the node's mirrors.
@@ -316,7 +330,7 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
     ) -> Result<HashSet<String>, InventoryError> {
         let mut names = HashSet::new();
-        for response in self.caches.query_all(&self.keys_query(name, true))? {
+        for response in self.caches.query_all(&self.without_pulls().keys_query(name, true))? {
             let CacheQueryResponse::Keys { repositories, .. } = response else { continue };
             names.extend(repositories.into_iter().map(|entry| entry.repository));
         }
@@ -389,6 +403,7 @@ impl<'a> Inventory<'a> {
             is_beginning: name.is_beginning,
             prefixes: self.prefixes.to_vec(),
             is_for_unkept_names,
+            skips_pulls: self.skips_pulls,
         }
     }
 

@@ -96,6 +96,29 @@ fn a_connected_site_prunes_by_count_while_a_member_is_away() {
     assert_eq!(versions.map(|version| site.download(2, version).is_ok()), [false, true]);
 }
 
+/// A full table of pulls would take tens of megabytes at each member.
+#[test]
+fn freeing_an_image_after_a_member_is_back_asks_for_no_pulls() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Image]);
+    let mut site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a site");
+    site.service.state().is_down = true;
+    for number in [0, 1] {
+        site.import(Repository::Image.version(number));
+    }
+    site.timeline.pass(Duration::from_secs(5));
+    site.kill(2);
+    site.timeline.pass(Duration::from_secs(5));
+    site.succeeds(0, Command::Prune(Repository::Image));
+    site.network.key_scans.lock().clear();
+    site.start_machine(2).expect("a start");
+    site.timeline.pass(Duration::from_secs(5));
+    // The hub has the same origin, so its models could share the image's blobs.
+    let expected = ["docker", "huggingface"].map(|kind| (kind.to_owned(), false));
+    assert_eq!(*site.network.key_scans.lock(), expected.into());
+    assert_eq!(site.download(2, Repository::Image.version(1)), Ok(()));
+}
+
 #[test]
 fn a_rollback_or_a_kill_during_a_prune_breaks_no_invariant() {
     let import =

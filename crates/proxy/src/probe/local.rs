@@ -47,6 +47,7 @@ impl LocalCache {
                 is_beginning: is_prefix,
                 prefixes,
                 is_for_unkept_names,
+                skips_pulls,
             } => {
                 let unknown_kind =
                     || InventoryError::Refused(format!("it has no mirror for {kind}"));
@@ -55,10 +56,15 @@ impl LocalCache {
                 let name =
                     ArtifactName { kind, repository, version: None, is_beginning: *is_prefix };
                 let has_all_clients = !is_prefix && prefixes.is_empty();
+                let pulls = if *skips_pulls {
+                    Vec::new()
+                } else {
+                    self.mirrors.pulls.counts_for(&name, has_all_clients)
+                };
                 CacheQueryResponse::Keys {
                     repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
                     coverage: self.mirrors.pulls.coverage(),
-                    pulls: self.mirrors.pulls.counts_for(&name, has_all_clients),
+                    pulls,
                 }
             }
             CacheQuery::Probes(probes) => CacheQueryResponse::Probes(self.probe_all(probes)),

@@ -41,6 +41,9 @@ pub enum CacheQuery {
         /// include other keys.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_for_unkept_names: bool,
+        /// Whether the caller reads no pulls, which may be far longer than the keys. Earlier releases send them all the same.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        skips_pulls: bool,
     },
     /// Inspects these stored responses. The reply may cover only the first few probes, but always at least one.
     Probes(Vec<Probe>),

@@ -20,7 +20,7 @@ impl Routes {
 
     /// Returns non-overlapping key prefixes that cover all responses of the mirrors of `kind`. For a model hub, these are the mirrors' own
     /// prefixes. For other kinds, they are `http://` and `https://`, because files may come from any server.
-    pub(crate) fn key_prefixes_of(&self, kind: &'static dyn Preset) -> Vec<String> {
+    pub fn key_prefixes_of(&self, kind: &'static dyn Preset) -> Vec<String> {
         // Image layers and packages may come from any server, so match every URL.
         if kind.family() != Family::Hub {
             return ["http://", "https://"].map(str::to_owned).into();

@@ -1,5 +1,6 @@
 //! [`SimulatedLink`]: one member's [`ClusterLink`], over the [`Log`] and an unreliable [`Network`].
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ use straightway_artifacts::cluster::{
 };
 use straightway_cache::Purge;
 use straightway_cluster::ClusterError;
+use straightway_proxy::probe::CacheQuery;
 use straightway_proxy::{MissedPurgeCause, PeerMember};
 use straightway_testing::Random;
 use tokio::runtime::Handle;
@@ -53,6 +55,8 @@ pub(crate) struct Network {
     pub(crate) damages_uploads: AtomicBool,
     /// Whether each member tells the others that it knows only the original kinds of record.
     pub(crate) hides_later_kinds: AtomicBool,
+    /// The kind of each scan of keys that one member has asked of another, and whether it has asked for the pulls too.
+    pub(crate) key_scans: Mutex<BTreeSet<(String, bool)>>,
     /// What happens to the next message.
     pub(crate) next_fate: Mutex<Fate>,
     random: Mutex<Random>,
@@ -96,6 +100,7 @@ impl Network {
             drops_requests: AtomicBool::new(false),
             damages_uploads: AtomicBool::new(false),
             hides_later_kinds: AtomicBool::new(false),
+            key_scans: Mutex::default(),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         }
@@ -412,6 +417,9 @@ impl ClusterLink for SimulatedLink {
         Box::pin(async move {
             if matches!(call, MemberCall::Stores) {
                 self.network.wait_while_held(LongWork::Lookup).await;
+            }
+            if let MemberCall::Inventory(CacheQuery::Keys { kind, skips_pulls, .. }) = &call {
+                self.network.key_scans.lock().insert((kind.clone(), !skips_pulls));
             }
             let answer = timeout(limit, self.deliver(member, call)).await;
             answer.map_err(|_| "it did not answer in time")?
