@@ -117,8 +117,8 @@ fn imports_wait_for_their_turn_until_the_queue_is_full() {
         client.send("POST", "/api/import", &[("content-length", &len)], None).unwrap();
         client
     };
-    // Eight run, and 128 wait. No other one can have an answer before its bundle is sent.
-    let mut clients: Vec<_> = (0..8 + 128 + 1).map(begin).collect();
+    // Eight run and 128 wait, and none of those is answered before its bundle is sent.
+    let mut clients: Vec<_> = (0..137).map(begin).collect();
     let mut refused = None;
     wait_until("one import is refused", || {
         refused = clients.iter().position(has_answer);
