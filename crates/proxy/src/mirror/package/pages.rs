@@ -152,7 +152,7 @@ impl PackagePages<'_> {
     }
 
     /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` belongs to that page. Returns
-    /// `None` if nothing was added.
+    /// `None` if that page can be sent as it is.
     pub(crate) async fn with_kept_versions(&self, headers: &HeaderMap) -> Option<ProxyResponse> {
         let records =
             RecordReader::load(self.lookup.reader(), &self.lookup.mirror_request.located.place)
@@ -200,10 +200,13 @@ impl PackagePages<'_> {
             );
         };
         let Some(page) = page.response.clone() else {
-            results
-                .unmodified_pages
-                .insert(&key, plan.lists_all_files && page.sources == plan.sources);
-            return None;
+            let is_planned_page = page.sources == plan.sources;
+            results.unmodified_pages.insert(&key, plan.lists_all_files && is_planned_page);
+            if is_planned_page {
+                return None;
+            }
+            // A newer page has replaced the client's meanwhile, and only that one is known to need no additions.
+            return self.lookup.resolve_and_send().boxed().await.ok();
         };
         let mut response = self.respond_with(page);
         response.override_result(ProxyCacheOutcome::Stale, Reason::OwnAnswer);
