@@ -152,7 +152,7 @@ pub(crate) fn add_forwarded(headers: &mut HeaderMap, client: &ForwardedFor) {
         start..start + value.len()
     };
     let peer = client.peer.map(|peer| match peer.to_canonical() {
-        IpAddr::V4(peer) => push("for=", &format_ipv4(peer), ";"),
+        IpAddr::V4(peer) => push("for=", format_ipv4(peer, &mut [0; 16]), ";"),
         IpAddr::V6(peer) => push("for=\"[", &peer.to_string(), "]\";"),
     });
     // Forward the host only if it has no special characters. A quote, for example, would end the quoted value early.
@@ -177,17 +177,18 @@ pub(crate) fn add_forwarded(headers: &mut HeaderMap, client: &ForwardedFor) {
     }
 }
 
-/// Formats an address as `to_string` does, in a fifth of the time.
-fn format_ipv4(address: Ipv4Addr) -> String {
-    let mut text = String::with_capacity(16);
+/// Formats an address as `to_string` does, in a fraction of the time and without an allocation.
+fn format_ipv4(address: Ipv4Addr, text: &mut [u8; 16]) -> &str {
+    let mut len = 0;
     for octet in address.octets() {
         for power in [100, 10, 1].into_iter().filter(|power| octet.max(1) >= *power) {
-            text.push(char::from(b'0' + octet / power % 10));
+            text[len] = b'0' + octet / power % 10;
+            len += 1;
         }
-        text.push('.');
+        text[len] = b'.';
+        len += 1;
     }
-    text.pop();
-    text
+    str::from_utf8(&text[..len - 1]).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -198,8 +199,9 @@ mod tests {
     fn an_address_is_written_as_by_the_standard_library() {
         for octet in 0..=255 {
             let address = Ipv4Addr::new(octet, 0, 255 - octet, octet);
-            assert_eq!(format_ipv4(address), address.to_string());
+            assert_eq!(format_ipv4(address, &mut [0; 16]), address.to_string());
         }
+        assert_eq!(format_ipv4(Ipv4Addr::BROADCAST, &mut [0; 16]), "255.255.255.255");
     }
 
     fn fields(lines: &str) -> HeaderMap {
