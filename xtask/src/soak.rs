@@ -111,7 +111,8 @@ fn soak(options: &SoakOptions, folder: &Path, may_limit: bool) -> io::Result<Vec
     }
     let limit = may_limit.then_some(MEMORY_LIMIT_BYTES);
     // Of the limited nodes, only this one meets the crowd.
-    let limit_with_tables = limit.map(|bytes| bytes + (crowd::max_tables_mib(duration) << 20));
+    let limit_with_tables =
+        limit.map(|bytes| crowd::mirror_memory_mib(duration).map_or(bytes, |mib| mib << 20));
     let single = Deployment::start(&["single"], &copy, limit_with_tables, &mut random)?;
     let cluster = Deployment::start(&["member1", "member2", "member3"], &copy, limit, &mut random)?;
     let report = Report::new(duration);

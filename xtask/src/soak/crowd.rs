@@ -1,11 +1,11 @@
 //! Asks the long-lived node for ever new packages, models and URLs in the names of ever new clients, to fill its bounded tables.
 //!
 //! A table that is still filling looks like a leak. The load stays the same once they are full, so that a table without a bound shows.
-use std::io;
 use std::net::Ipv6Addr;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use serde_json::Value;
 use straightway_testing::Random;
 use straightway_testing::http::{Answer, Client};
 
@@ -14,21 +14,24 @@ use super::deployment::{Deployment, is_timeout};
 use super::node::SoakNode;
 use super::report::Report;
 
-/// The table of pulls is the largest. It holds 32,768 versions and 400,000 clients, and each round has two new versions.
-const ROUNDS_TO_FILL: u64 = 16 * 1024;
-/// At this pace it is full after eight minutes, which is within the warm-up of a [`LONG_RUN`].
+/// The table of pulls holds 32,768 versions and 400,000 clients, and each round has two new versions. The 64 MiB for the tables of package
+/// indexes last no longer.
+const ROUNDS_TO_FILL: u32 = 16 * 1024;
+/// At this pace they are full after eight minutes, which is within the warm-up of a [`LONG_RUN`].
 const ROUND: Duration = Duration::from_millis(28);
+/// One connection would fall behind that pace, because a member's misses wait for the other members.
+const CONNECTIONS: usize = 8;
 const LONG_RUN: Duration = Duration::from_hours(1);
 /// A shorter run would take the filling for a leak, so it only tries a few names. It may have a debug program, so it does that slowly.
-const SHORT_RUN_ROUNDS: u64 = 120;
+const SHORT_RUN_ROUNDS: u32 = 120;
 const SHORT_RUN_ROUND: Duration = Duration::from_millis(500);
 const CLIENTS_PER_VERSION: usize = 13;
 /// The network for documentation (RFC 3849). Its addresses appear only in a header.
 const CLIENT_NETWORK: u128 = 0x2001_0db8 << 96;
 
-/// How many MiB of memory the tables may take that a run of this `duration` fills (docs/internals/memory.md, "Bounds").
-pub(super) fn max_tables_mib(duration: Duration) -> u64 {
-    if duration < LONG_RUN { 0 } else { 256 }
+/// If a run of this `duration` fills the tables, the MiB of memory that the manual advises for a mirror (docs/reference/node.md, "Memory").
+pub(super) fn mirror_memory_mib(duration: Duration) -> Option<u64> {
+    (duration >= LONG_RUN).then_some(512)
 }
 
 /// A reverse proxy's connection to the node.
@@ -40,42 +43,51 @@ struct Crowd<'a> {
     random: Random,
 }
 
-pub(super) fn run(deployment: &Deployment, report: &Report, random: Random) {
+pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     let node = &deployment.nodes[0];
-    let mut crowd = Crowd { node, report, connection: None, opened: Instant::now(), random };
     let (rounds, round) = if report.duration < LONG_RUN {
         (SHORT_RUN_ROUNDS, SHORT_RUN_ROUND)
     } else {
-        (u64::MAX, ROUND)
+        (u32::MAX, ROUND)
     };
-    let mut served = 0;
-    for number in 0..rounds {
-        let began = Instant::now();
-        if crowd.ask_for(&format!("name{number}")).is_some() {
-            report.count("rounds of new names");
-            served += 1;
-            if served == ROUNDS_TO_FILL {
-                report.say(format_args!(
-                    "{:7} has had enough names to fill its table of pulls",
-                    node.name
-                ));
-            }
-        }
-        if !report.pause(round.saturating_sub(began.elapsed())) {
+    let began = Instant::now();
+    let next_round = AtomicU32::new(0);
+    let served_in_long_life = AtomicU32::new(0);
+    let ask = |mut crowd: Crowd<'_>| loop {
+        let number = next_round.fetch_add(1, Relaxed);
+        // Each round has its time, so that the crowd catches up after a freeze.
+        if number >= rounds || !report.pause((round * number).saturating_sub(began.elapsed())) {
             return;
         }
+        if crowd.ask_for(&format!("name{number}")).is_none() {
+            continue;
+        }
+        report.count("rounds of new names");
+        if deployment.long_life().contains(&report.progress())
+            && served_in_long_life.fetch_add(1, Relaxed) == ROUNDS_TO_FILL
+        {
+            report.say(format_args!("{:7} has had enough names to fill its tables", node.name));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..CONNECTIONS {
+            let random = Random::new(random.next_u64());
+            let crowd = Crowd { node, report, connection: None, opened: began, random };
+            scope.spawn(|| ask(crowd));
+        }
+    });
+    if report.duration >= LONG_RUN && served_in_long_life.into_inner() <= ROUNDS_TO_FILL {
+        report.violation("too few names to fill the tables", &node.name);
     }
 }
 
 impl Crowd<'_> {
     /// Fetches the package, the model and the plain file of this name. Returns `None` after the first failure.
     fn ask_for(&mut self, name: &str) -> Option<()> {
-        let tarball = crowd_origin::tarball_path(name);
+        let tarball = crowd_origin::tarball_path(name, crowd_origin::VERSION);
         self.get(&format!("{PACKAGES}{name}"), |body| {
-            let page: Value = serde_json::from_slice(body).unwrap_or_default();
-            let dist = &page["versions"][crowd_origin::VERSION]["dist"];
-            dist["integrity"] == crowd_origin::integrity(&tarball)
-                && dist["tarball"].as_str().is_some_and(|url| url.ends_with(&tarball))
+            let page = String::from_utf8_lossy(body);
+            page.contains(&tarball) && page.contains(&crowd_origin::integrity(&tarball))
         })?;
         let weights = format!("{MODELS}soak/{name}/resolve/main/weights");
         let plain = format!("{PLAIN}{name}");

@@ -1,6 +1,5 @@
 //! An origin that never fails, and has an npm package, a model and a plain file for any name.
 use data_encoding::BASE64;
-use serde_json::json;
 use sha2::{Digest, Sha512};
 use straightway_testing::DescribedBody;
 use straightway_testing::origin::{Asked, Origin, Reply};
@@ -11,8 +10,10 @@ use crate::digest::sha256;
 pub(super) const PACKAGES: &str = "/npm/";
 pub(super) const MODELS: &str = "/models/";
 pub(super) const PLAIN: &str = "/plain/";
-/// The only version of each package.
+/// The latest version of each package.
 pub(super) const VERSION: &str = "1.0.0";
+/// With this many versions that no client wants, the table of a page takes over 4 KiB.
+const OLDER_VERSIONS: usize = 15;
 
 pub(super) fn start() -> Origin {
     Origin::unrecorded(reply)
@@ -32,25 +33,34 @@ pub(super) fn body(path: &str) -> Vec<u8> {
     DescribedBody::new(path, 1).part(0, 200)
 }
 
-pub(super) fn tarball_path(name: &str) -> String {
-    format!("{PACKAGES}{name}/-/{name}-{VERSION}.tgz")
+pub(super) fn tarball_path(name: &str, version: &str) -> String {
+    format!("{PACKAGES}{name}/-/{name}-{version}.tgz")
 }
 
 pub(super) fn integrity(path: &str) -> String {
     format!("sha512-{}", BASE64.encode(&Sha512::digest(body(path))))
 }
 
+/// Written as text, because this program is not optimised and has the processors in common with the nodes.
+fn page(name: &str, host: &str) -> String {
+    let entry = |version: String| {
+        let path = tarball_path(name, &version);
+        let dist =
+            format!(r#"{{"tarball":"http://{host}{path}","integrity":"{}"}}"#, integrity(&path));
+        format!(r#""{version}":{{"name":"{name}","version":"{version}","dist":{dist}}}"#)
+    };
+    let older = (0..OLDER_VERSIONS).map(|minor| format!("0.{minor}.0"));
+    let entries: Vec<_> = older.chain([VERSION.to_owned()]).map(entry).collect();
+    let versions = entries.join(",");
+    format!(r#"{{"name":"{name}","dist-tags":{{"latest":"{VERSION}"}},"versions":{{{versions}}}}}"#)
+}
+
 fn reply(asked: &Asked) -> Reply {
     let path = asked.target.as_str();
     let commit = format!("{:040}", 1);
     if let Some(name) = path.strip_prefix(PACKAGES).filter(|name| !name.contains('/')) {
-        let tarball = tarball_path(name);
-        let url = format!("http://{}{tarball}", asked.field("host").unwrap_or_default());
-        let dist = json!({ "tarball": url, "integrity": integrity(&tarball) });
-        let versions = json!({ VERSION: { "name": name, "version": VERSION, "dist": dist } });
-        let page =
-            json!({ "name": name, "dist-tags": { "latest": VERSION }, "versions": versions });
-        Reply::ok(page.to_string()).with("content-type: application/json")
+        Reply::ok(page(name, asked.field("host").unwrap_or_default()))
+            .with("content-type: application/json")
     } else if path.starts_with(MODELS) && path.ends_with("/weights") {
         let body = body(&path.replace(&commit, "main"));
         let etag = format!("etag: \"{}\"", sha256(&body));

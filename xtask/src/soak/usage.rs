@@ -36,7 +36,7 @@ pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     }
     let peak = samples.iter().map(|[memory, ..]| *memory).max().unwrap_or_default();
     let line = format!("{:7} {peak} {} at its peak", node.name, NAMES[0]);
-    if peak < MAX_MIB + super::crowd::max_tables_mib(report.duration) {
+    if peak < super::crowd::mirror_memory_mib(report.duration).unwrap_or(MAX_MIB) {
         report.say(line);
     } else {
         report.violation("too much memory", line);
