@@ -13,6 +13,8 @@ use super::report::Report;
 
 /// The space that an empty cache may still use, such as for its sorted keys.
 const OWN_BYTES: u64 = 1 << 20;
+/// No purge takes the ledger, whose history of pushes and keeps grows with the run. Its two copies end at about this size.
+const MAX_LEDGER_BYTES: u64 = 9 << 20;
 
 pub(super) fn check(deployment: &Deployment, report: &Report) {
     deployment.site.is_calm.store(true, SeqCst);
@@ -41,7 +43,8 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
     check_nodes("space stays in use after a purge of all", &|node| {
         let purge = || node.api("POST", "/api/purge", Some(&json!({ "all": true })));
         require(holds_in_time(|| purge().is_ok()), "the purge fails")?;
-        falls_to(OWN_BYTES, node, "/cache/bytes")
+        let ledger_bytes = MAX_LEDGER_BYTES * report.duration.as_secs().min(3600) / 3600;
+        falls_to(OWN_BYTES + ledger_bytes, node, "/cache/bytes")
     });
     // Gives fsck something to read.
     check_nodes("nothing is stored afterwards", &|node| stores(node, 2 << 20));
