@@ -210,7 +210,7 @@ impl PullTable {
         state.is_dirty = false;
         state.saved_at = Some(Instant::now());
         drop(state);
-        // One version at a time, because the text of a full table has over 40 MB. A pull in between is also queued for appending.
+        // One version at a time, because the text of a full table has about 40 MB. A pull in between is also queued for appending.
         let counts = keys.iter().filter_map(|key| {
             let stats = self.state.lock().versions.get_mut(key)?.stats_to_write(0);
             Some((&**key, stats))
