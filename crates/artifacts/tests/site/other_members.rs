@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_artifacts::warm::Transport as _;
+use straightway_cache::Purge;
 use straightway_proxy::{HIDDEN_FAILURE_HEADER, WARM_HEADER};
 
 use crate::node::routes::NAME_LIFETIME;
@@ -53,5 +54,29 @@ fn withdrawn_content_from_another_member_is_no_outage_for_warm() {
             });
             assert_eq!(site.finish(asking), Some((200, None)), "at {index}, lost by {loser}");
         }
+    }
+}
+
+#[test]
+fn a_kept_file_is_served_while_its_holders_have_yet_to_apply_a_purge() {
+    let _alone = ONE_TEST.lock();
+    for version in [Repository::Package.version(0), Repository::Large.version(0)] {
+        let site = Site::start(offline_site(3)).expect("a cluster");
+        site.import(version);
+        site.timeline.pass(Duration::from_secs(5));
+        site.lose_keys(0, site.keys(0).into_iter().chain(site.slices(0)));
+        site.network.holds_log_at.send_replace([2, 3].into());
+        let purging = site.machines[0].spawn(|node| async move {
+            node.purge(Purge::Key("http://other/file".to_owned())).await.is_ok()
+        });
+        site.timeline.pass(Duration::from_millis(100));
+        let pulling = site.machines[0].spawn(|node| async move {
+            let file = version.files().into_iter().max_by_key(|it| it.bytes.len()).expect("a file");
+            node.download(version.repository, &file.path, None).await.map(|it| it == file.bytes)
+        });
+        site.timeline.pass(Duration::from_millis(300));
+        site.network.holds_log_at.send_replace([].into());
+        assert_eq!(site.finish(pulling), Some(Ok(true)), "{version:?}");
+        assert_eq!(site.finish(purging), Some(true));
     }
 }

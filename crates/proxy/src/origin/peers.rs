@@ -473,19 +473,37 @@ impl MemberIdentity for PeerIdentity {
     }
 }
 
-/// Sends an `only-if-cached` request to a member. Returns `None` if the member has no such response, or may have missed a purge.
+/// What a member answers to an `only-if-cached` request.
+pub(crate) enum MemberLookup {
+    Found(Response<OriginBody>),
+    Absent,
+    /// It has a response, but may not have applied a purge that this member has. It usually does so a moment later.
+    Lagging,
+}
+
+/// The pauses between the requests to a [lagging](MemberLookup::Lagging) member whose copy may be the only one. They take 2.5 seconds.
+pub(crate) fn catch_up_pauses() -> impl Iterator<Item = Duration> {
+    (0..8).map(|round| Duration::from_millis(10 << round))
+}
+
+/// Sends an `only-if-cached` request to a member.
 pub(crate) async fn fetch_cached_from_member(
     members: &Peers,
     client: &OriginClient,
     (member, route): &(u64, Route),
     mut outgoing: Request<RequestBody>,
-) -> Result<Option<Response<OriginBody>>, OriginError> {
+) -> Result<MemberLookup, OriginError> {
     members.wait_for_connection(*member).await;
     let client = members.authenticate_to(client, *member, outgoing.headers_mut());
     outgoing.headers_mut().insert(MISS_EXPECTED_HEADER, HeaderValue::from_static("1"));
     let mut response = client.send(route, outgoing).await?;
-    let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
-    Ok((is_found && !members.may_be_purged(response.headers_mut())).then_some(response))
+    if response.status().as_u16() >= 400 || response.status() == StatusCode::NO_CONTENT {
+        return Ok(MemberLookup::Absent);
+    }
+    if members.may_be_purged(response.headers_mut()) {
+        return Ok(MemberLookup::Lagging);
+    }
+    Ok(MemberLookup::Found(response))
 }
 
 /// Purges a key or prefix on all members, retrying until the purge succeeds or this member stops.

@@ -6,12 +6,12 @@ use futures_util::future::join_all;
 use http::header::{CACHE_CONTROL, VIA};
 use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Body as _;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::accounts::Accounts;
 use super::hidden_failures::HiddenFailures;
 use super::membership::Membership;
-use super::peers::{Peers, fetch_cached_from_member};
+use super::peers::{MemberLookup, Peers, catch_up_pauses, fetch_cached_from_member};
 use super::response::OriginResponse;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -51,6 +51,13 @@ pub(crate) enum FirstHop {
     /// To the cluster member that owns the cache key. That member returns only the headers if the body is split across members.
     OwnerAllowHeadOnly,
     Origin,
+}
+
+/// Why no member has supplied a stored response.
+enum NoCopy {
+    Absent,
+    /// Only [lagging](MemberLookup::Lagging) members have one.
+    Lagging,
 }
 
 impl OriginService {
@@ -185,20 +192,23 @@ impl OriginService {
         method: Method,
         mut headers: HeaderMap,
     ) -> Option<OriginResponse> {
-        let holders = self.members.as_ref()?.holders(&request.owner_key(), &request.route.settings);
+        let members = self.members.as_ref()?;
         let directive =
             headers.get(CACHE_CONTROL).filter(|_| request.directives().only_if_cached).cloned();
         // Remove `Via`. The request may go back to the member that forwarded it, which would find its own name there and report a loop.
         headers.remove(VIA);
         let outgoing =
             || request.to_member(&request.to_origin(method.clone(), headers.clone(), no_body()));
-        let member_requests = holders.into_iter().map(|holder| (holder, outgoing())).collect();
-        self.find_stored_on_members(
-            request,
-            member_requests,
-            directive.unwrap_or(ONLY_CACHED_ANY_AGE),
-        )
-        .await
+        let directive = directive.unwrap_or(ONLY_CACHED_ANY_AGE);
+        let mut pauses = catch_up_pauses();
+        loop {
+            let holders = members.holders(&request.owner_key(), &request.route.settings);
+            let member_requests = holders.into_iter().map(|holder| (holder, outgoing())).collect();
+            match self.find_stored_on_members(request, member_requests, directive.clone()).await {
+                Err(NoCopy::Lagging) => sleep(pauses.next()?).await,
+                outcome => return outcome.ok(),
+            }
+        }
     }
 
     /// Asks one member for a cached response, with `directive` as `Cache-Control`.
@@ -210,7 +220,9 @@ impl OriginService {
     ) -> Option<OriginResponse> {
         let (_, route) = self.members.as_ref()?.name_and_route(member, &request.route.settings)?;
         let outgoing = request.to_member(&request.as_outgoing());
-        self.find_stored_on_members(request, vec![((member, route), outgoing)], directive).await
+        self.find_stored_on_members(request, vec![((member, route), outgoing)], directive)
+            .await
+            .ok()
     }
 
     /// Sends the control request `call` to all other reachable members, and ignores their answers. May run on any thread.
@@ -254,8 +266,10 @@ impl OriginService {
             |member| (member, build_member_request(request, &outgoing(), accepts_head_only));
         let member_requests = former_owners.into_iter().flatten().map(member_requests).collect();
         async move {
-            let response =
-                self.find_stored_on_members(request, member_requests, ONLY_CACHED_FRESH).await?;
+            let response = self
+                .find_stored_on_members(request, member_requests, ONLY_CACHED_FRESH)
+                .await
+                .ok()?;
             members?.record_former_owner_hit();
             Some(response)
         }
@@ -268,8 +282,9 @@ impl OriginService {
         request: &ProxyRequest,
         member_requests: Vec<((u64, Route), Request<RequestBody>)>,
         directive: HeaderValue,
-    ) -> Option<OriginResponse> {
-        let members = self.members.as_ref()?;
+    ) -> Result<OriginResponse, NoCopy> {
+        let mut failure = NoCopy::Absent;
+        let Some(members) = &self.members else { return Err(failure) };
         let client = self.client_for(request);
         for (member, mut outgoing) in member_requests {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
@@ -277,13 +292,18 @@ impl OriginService {
             let lookup = fetch_cached_from_member(members, client, &member, outgoing);
             let lookup =
                 timeout(MEMBER_LOOKUP_TIMEOUT, lookup).await.unwrap_or(Err(OriginError::TimedOut));
-            if let Some(response) = lookup.ok_or_log("a member's copy is unavailable").flatten() {
-                let response = OriginResponse::new(request, response, requested_at, Some(member.0));
-                // Clear `owner`. The sender does not own the key, so the check for a change of owner would otherwise abort the transfer.
-                return Some(OriginResponse { owner: None, ..response });
+            match lookup.ok_or_log("a member's copy is unavailable") {
+                Some(MemberLookup::Found(response)) => {
+                    let response =
+                        OriginResponse::new(request, response, requested_at, Some(member.0));
+                    // Clear `owner`. The sender does not own the key, so the check for a change of owner would otherwise abort the transfer.
+                    return Ok(OriginResponse { owner: None, ..response });
+                }
+                Some(MemberLookup::Lagging) => failure = NoCopy::Lagging,
+                Some(MemberLookup::Absent) | None => {}
             }
         }
-        None
+        Err(failure)
     }
 
     /// Returns the cluster peers if `request` may be forwarded to another member.

@@ -47,6 +47,8 @@ pub(crate) struct Network {
     pub(crate) holds_copies: watch::Sender<bool>,
     /// The lists of replicas that this member has asked for reach it only once that changes.
     pub(crate) holds_lists_for: watch::Sender<Option<u64>>,
+    /// These members apply no entry of the log until that changes.
+    pub(crate) holds_log_at: watch::Sender<BTreeSet<u64>>,
     /// This work goes on only once that changes.
     pub(crate) holds_work: watch::Sender<Option<LongWork>>,
     /// Whether each member closes the connection when another one sends it an HTTP request.
@@ -96,6 +98,7 @@ impl Network {
             next_entry_is_late: AtomicBool::new(false),
             holds_copies: watch::Sender::new(false),
             holds_lists_for: watch::Sender::new(None),
+            holds_log_at: watch::Sender::default(),
             holds_work: watch::Sender::new(None),
             drops_requests: AtomicBool::new(false),
             damages_uploads: AtomicBool::new(false),
@@ -148,6 +151,7 @@ impl SimulatedLink {
         };
         loop {
             self.log.until(has_work).await;
+            drop(self.network.holds_log_at.subscribe().wait_for(|ids| !ids.contains(&id)).await);
             self.network.send().await;
             let (applied, last, compacted) = self
                 .read(|state| (state.members[&id].applied, state.last_index(), state.compacted));
