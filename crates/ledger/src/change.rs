@@ -163,6 +163,10 @@ pub struct Addition {
     /// removed. This is needed if the old item was created before its mirror was known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<ItemId>,
+    /// The keys of the files that `files` replace. They leave all items and leases, and their responses are deleted. Give each a
+    /// [`Precondition::File`], because a member of an earlier release would pass over this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub superseded_keys: Vec<Text>,
 }
 
 /// A condition that must be true when a [`Command::Add`] is applied, or else the command is rejected. It keeps a renewal from recreating an
@@ -174,6 +178,8 @@ pub enum Precondition {
     Item(ItemId),
     /// The owner, such as a lock file, must still have a hold on the item, which protects the item from eviction.
     Hold(ItemId, HoldOwner),
+    /// The item must still have the file with this key. A member of an earlier release cannot read this, and fetches the whole ledger.
+    File(ItemId, Text),
 }
 
 /// A request to protect an item from eviction, starting at the time of the change.
@@ -260,6 +266,9 @@ impl ChangeStamp {
 impl Action {
     /// Whether the action can remove cached responses. A cache that has missed such an action must not keep serving those responses.
     pub fn removes_responses(&self) -> bool {
+        if let Self::Commit(_, Command::Add { additions, .. }) = self {
+            return additions.iter().any(|addition| !addition.superseded_keys.is_empty());
+        }
         matches!(
             self,
             Self::Commit(
@@ -301,6 +310,7 @@ impl Addition {
             tags: Vec::new(),
             hold: None,
             takes_over: None,
+            superseded_keys: Vec::new(),
         }
     }
 }

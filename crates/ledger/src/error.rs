@@ -23,7 +23,9 @@ pub enum LedgerError {
     PruneConflict(Text),
     /// The named version or path was removed or released while the command was running, so the command's
     /// [`Precondition`](crate::Precondition) failed.
-    #[error("nothing is added, because {0} was removed or released meanwhile; repeat the command")]
+    #[error(
+        "nothing is added, because {0} was removed, replaced or released meanwhile; repeat the command"
+    )]
     Gone(Text),
     /// The ledgers cannot be merged, because they use this name for different models. In one ledger, the model was imported from a folder.
     /// In the other, it has kept versions from the upstream service.

@@ -164,7 +164,7 @@ impl ArtifactReader {
             };
             let pages = choose_pages(&record, &files, pages);
             let mut records = rules.describe(record, files, &pages, &earlier_records);
-            records.iter_mut().for_each(ArtifactRecord::clear_readers);
+            records.iter_mut().for_each(ArtifactRecord::clear_site_notes);
             for file in records.iter_mut().flat_map(|record| &mut record.files) {
                 // A record may give the only file of a version its usual name.
                 let is_renamed = !stored_names.contains(&file.name);

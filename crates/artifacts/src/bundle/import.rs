@@ -278,7 +278,7 @@ pub(super) fn find_sites(
     let sited_records = records.into_iter().map(|mut record| {
         // These are facts about this site, which a bundle cannot know.
         record.is_retagged = false;
-        record.clear_readers();
+        record.clear_site_notes();
         let site = if let Some((site, name)) = at_own_address(proxy, operator, &record) {
             record.repository = name;
             site

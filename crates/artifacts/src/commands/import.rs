@@ -13,14 +13,14 @@ use straightway_mirrors::record::{ArtifactRecord, RecordReason};
 use straightway_mirrors::{Family, HubRequest};
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::transfer::{BundleOperator, TransferStream};
+use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 
 use super::commit::{KeepCommitter, TagSource};
 use super::evicted::EvictedVersions;
 use super::labels::settle_labels;
 use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
-use super::replacement::Replacement;
+use super::replacement::{Replacement, place_files};
 use crate::bundle::{
     BlobSource, BundleRepair, ImportAccess, ImportReport, ListedBundle, OpenBundle, repository_of,
 };
@@ -227,6 +227,7 @@ impl Importer {
             let ListedBundle { artifacts, superseded, .. } = &mut listed;
             own::admit(artifacts, rights)?;
             conflicting = own::skip_conflicting(&self.ledger.read(), artifacts, superseded);
+            place_files(&self.ledger.read(), artifacts);
         }
         let opening = listed.open(proxy, &self.access, operator, skips_missing, is_trusted);
         let mut bundle = Box::pin(opening).await?;
@@ -250,7 +251,7 @@ impl Importer {
     fn reconcile(&self, bundle: &mut OpenBundle<'_>) -> Result<Replacement, KeepError> {
         let replacement =
             own::reconcile(&self.ledger.read(), &mut bundle.artifacts, &bundle.superseded)?;
-        bundle.report.replaced = replacement.versions.values().cloned().collect();
+        bundle.report.replaced = replacement.versions.clone();
         Ok(replacement)
     }
 
@@ -359,18 +360,23 @@ impl Importer {
     ) -> Result<(ImportReport, KeepList), KeepError> {
         let lacks_room = kept == KeptPart::NoRoom;
         let keep = request.keep.filter(|_| !lacks_room);
-        let mut new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
-        if !bundle.report.replaced.is_empty() {
-            new_keys.extend(self.reconcile(&mut bundle)?.keys);
-        }
+        let new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
         own::await_turn(&self.ledger, lease.id, &new_keys).await?;
-        self.reconcile(&mut bundle)?;
+        // It is too late to skip a version that another command has just given other bytes.
+        let OpenBundle { artifacts, superseded, .. } = &mut bundle;
+        if let Some(name) =
+            own::skip_conflicting(&self.ledger.read(), artifacts, superseded).pop_first()
+        {
+            return Err(TransferError::Overtaken(name).into());
+        }
+        let replacement = self.reconcile(&mut bundle)?;
         if keep.is_none() || kept == KeptPart::Own {
             bundle
                 .update
                 .preconditions
                 .retain(|precondition| matches!(precondition, Precondition::Item(_)));
         }
+        bundle.update.preconditions.extend(replacement.preconditions);
         // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
         self.ledger.read().check_preconditions(&bundle.update.preconditions)?;
         let owner = HoldOwner::Bundle(bundle.digest.as_str().into());
@@ -386,10 +392,7 @@ impl Importer {
         };
         lease.renew_during(receive_files).await?;
         let mut additions = LedgerAdditions::default();
-        if !bundle.report.replaced.is_empty() {
-            let purging = self.purge_superseded(lease, &mut bundle, request.requester);
-            additions.entries = Box::pin(purging).await?;
-        }
+        additions.entries = replacement.additions;
         let store_files = async {
             Box::pin(bundle.finish(&lease.unfinished_keys)).await?;
             let is_upload = request.purpose == ImportPurpose::Upload;
@@ -439,24 +442,6 @@ impl Importer {
         label_changes.forget_removed_tags(&self.ledger).await;
         keeps.tags.merge(label_changes.moved_tags());
         Ok((ImportReport { tags: keeps.tags.clone(), ..report }, keeps))
-    }
-
-    /// Makes way for the verified bytes that replace published ones. Returns the holds that the commit must restore.
-    async fn purge_superseded(
-        &self,
-        lease: &mut CommandLease,
-        bundle: &mut OpenBundle<'_>,
-        requester: &Requester,
-    ) -> Result<Vec<Addition>, KeepError> {
-        // Another update may have come first while the files arrived.
-        let replacement = self.reconcile(bundle)?;
-        let files = self.files_to_lease(&wanted_paths(bundle)).await;
-        bundle.update.preconditions.retain(|precondition| !replacement.may_break(precondition));
-        self.ledger.read().check_preconditions(&bundle.update.preconditions)?;
-        let purge = replacement.purge(&self.ledger, requester);
-        let holds = self.leases.restart_after(purge, lease, requester, files).await?;
-        own::await_turn(&self.ledger, lease.id, &replacement.keys).await?;
-        Ok(holds)
     }
 
     /// Fails if the commit of `bundle` would be refused now. The reference is exclusive because the bundle's stream is not `Sync`.

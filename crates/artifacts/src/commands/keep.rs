@@ -16,6 +16,7 @@ use straightway_proxy::transfer::BundleOperator;
 use super::commit::{KeepCommitter, TagSource};
 use super::own::is_own_metadata;
 use super::records::{LedgerAdditions, RecordWithRoute, RecordWriter};
+use super::replacement::successor_at;
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, WantedKeep};
 use crate::keep::{
@@ -107,6 +108,11 @@ impl KeepMaker {
         for keep in &mut keeps {
             let ledger = self.ledger.read();
             keep.files.retain(|file| !is_own_metadata(&ledger, &routes, &host, &file.path));
+            for file in &mut keep.files {
+                if let Some(path) = successor_at(&ledger, &routes, &host, &file.path) {
+                    file.path = path;
+                }
+            }
         }
         let holds: Vec<_> = keeps.iter().map(hold_of).collect();
         let paths_of = |(keep, hold): (&mut WantedKeep, &NewHold)| WantedPaths {

@@ -10,11 +10,10 @@ use straightway_mirrors::bundle::SupersededFiles;
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{Family, UpstreamLocation};
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::{Route, Routes};
 use tokio::time::{Instant, sleep};
 
-use super::replacement::Replacement;
+use super::replacement::{Replacement, key_of, place_files};
 use crate::bundle::{RecordWithMirror, image_name, repository_of};
 use crate::error::KeepError;
 use crate::keep::Keeps;
@@ -189,7 +188,7 @@ pub(super) fn skip_conflicting(
         let id = repository_of(site, record).version(record.version.as_str());
         is_package(record)
             && !record.is_local
-            && ledger.item(&id).is_some_and(|item| compare(record, item, superseded).is_err())
+            && ledger.item(&id).is_some_and(|item| replaces_file(record, item, superseded).is_err())
     };
     if artifacts.iter().all(is_conflicting) {
         return BTreeSet::new();
@@ -204,42 +203,37 @@ pub(super) fn reconcile(
     superseded: &SupersededFiles,
 ) -> Result<Replacement, KeepError> {
     let mut bundled = BTreeMap::new();
-    let mut replacement = Replacement::default();
     for (site, record) in artifacts.iter_mut().filter(|(_, record)| is_package(record)) {
         let id = repository_of(site, record).version(record.version.as_str());
         if bundled.insert(id.clone(), record.is_own).is_some_and(|it| it != record.is_own) {
             return Err(ownership_conflict(record));
         }
-        if let Some(item) = ledger.item(&id) {
-            let replaced_paths = compare(record, item, superseded)?;
-            if !replaced_paths.is_empty() {
-                let keys = replaced_paths.iter().filter_map(|path| key_of(site.route(), path));
-                replacement.keys.extend(keys);
-                replacement.versions.insert(id, record.name());
-            } else if record.is_own {
-                item.records().for_each(|published| take_over(record, &published));
-            }
+        if let Some(item) = ledger.item(&id)
+            && !replaces_file(record, item, superseded)?
+            && record.is_own
+        {
+            item.records().for_each(|published| take_over(record, &published));
         }
         if record.is_own {
             stamp(record);
         }
     }
-    Ok(replacement)
+    Ok(place_files(ledger, artifacts))
 }
 
-/// Decides whether a package may join its version in the ledger. Returns the paths of the published files that it replaces.
-fn compare(
+/// Decides whether a package may join its version in the ledger. Returns whether it replaces a published file.
+fn replaces_file(
     record: &ArtifactRecord,
     item: &Item,
     superseded: &SupersededFiles,
-) -> Result<Vec<String>, KeepError> {
+) -> Result<bool, KeepError> {
     if item.is_own() != record.is_own {
         return Err(ownership_conflict(record));
     }
-    let mut replaced_paths = Vec::new();
     if !record.is_own {
-        return Ok(replaced_paths);
+        return Ok(false);
     }
+    let mut is_replacing = false;
     for earlier in item.records().flat_map(|published| published.files) {
         let Some(file) = record.files.iter().find(|file| {
             file.name.eq_ignore_ascii_case(&earlier.name)
@@ -257,9 +251,9 @@ fn compare(
                 record.name()
             )));
         }
-        replaced_paths.push(record.path_of(file));
+        is_replacing = true;
     }
-    Ok(replaced_paths)
+    Ok(is_replacing)
 }
 
 /// An own version and the service's would share one record, and a tarball's key.
@@ -303,10 +297,6 @@ pub(super) fn unpublished_keys(ledger: &Ledger, artifacts: &[RecordWithMirror]) 
         keys.extend(bundled.filter(|key| !published.contains(key)));
     }
     keys
-}
-
-fn key_of(route: &Arc<Route>, path: &str) -> Option<Text> {
-    Some(KeepablePath::relative_to(route, path)?.stem().into())
 }
 
 /// Deletes what the members of a cluster have cached of the service under the keys of new files. An import replaces only the replicas,

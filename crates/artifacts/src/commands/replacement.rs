@@ -1,66 +1,95 @@
-//! [`Replacement`]: the published files for which an update brings other bytes.
+//! The files of own packages for which an update brings other bytes.
 //!
-//! Among replicas with one key, the latest date wins, so a member that missed the write could bring the old bytes back. They are therefore
-//! purged through the ledger first. The version keeps its record meanwhile, so its name stays an own one, and a repeated import can finish.
-use std::collections::{BTreeMap, BTreeSet};
+//! A *successor* is stored under a key of its own, beside the bytes that clients still get. The import's commit then changes the record and
+//! deletes those bytes in one step, so an interrupted import replaces nothing, and no replica can bring them back.
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use straightway_ledger::{
-    Action, Addition, Command, HoldEnd, Item, ItemId, Ledger, NewHold, Precondition, Purge, Text,
-};
-use straightway_proxy::clock::now_ms;
+use straightway_ledger::{Addition, ItemId, Ledger, Precondition, RepositoryId, Text};
+use straightway_mirrors::UpstreamLocation;
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_proxy::keep::KeepablePath;
+use straightway_proxy::{Route, Routes};
 
-use crate::error::KeepError;
-use crate::ledger::{Requester, SiteLedger};
+use crate::bundle::{RecordWithMirror, repository_of};
+use crate::ledger::mirror_of;
 
+/// What the commit of an import needs for its successors.
 #[derive(Default)]
 pub(super) struct Replacement {
-    /// The versions, each with its name.
-    pub(super) versions: BTreeMap<ItemId, String>,
-    pub(super) keys: BTreeSet<Text>,
+    /// The names of the versions that get other bytes.
+    pub(super) versions: BTreeSet<String>,
+    /// These delete the replaced bytes.
+    pub(super) additions: Vec<Addition>,
+    /// The published files must not change before the commit.
+    pub(super) preconditions: Vec<Precondition>,
 }
 
-impl Replacement {
-    /// Takes the old bytes out of the ledger, the leases and all caches. Returns the additions that restore the holds which end with them.
-    pub(super) async fn purge(
-        &self,
-        ledger: &Arc<SiteLedger>,
-        requester: &Requester,
-    ) -> Result<Vec<Addition>, KeepError> {
-        let time_ms = now_ms();
-        let mut holds = self.holds(&ledger.read(), time_ms);
-        let purges = self
-            .keys
-            .iter()
-            .flat_map(|key| [Purge::Key(key.clone()), Purge::Prefix(format!("{key}#").into())]);
-        let command = Command::Purge { purges: purges.collect(), tagged_keys: Vec::new() };
-        ledger.commit(requester.stamp(time_ms), Action::Commit(None, command)).await?;
-        holds.retain(|addition| !ledger.read().item(&addition.item).is_some_and(Item::is_held));
-        Ok(holds)
-    }
-
-    /// Whether [`Self::purge`] may break `precondition`.
-    pub(super) fn may_break(&self, precondition: &Precondition) -> bool {
-        matches!(precondition, Precondition::Hold(id, _) if self.versions.contains_key(id))
-    }
-
-    fn holds(&self, ledger: &Ledger, time_ms: u64) -> Vec<Addition> {
-        let mut additions = Vec::new();
-        for id in self.versions.keys() {
-            for hold in ledger.item(id).into_iter().flat_map(Item::holds).cloned() {
-                let length_ms = match hold.end {
-                    HoldEnd::At { time_ms: end_ms, .. } => Some(end_ms.saturating_sub(time_ms)),
-                    HoldEnd::Never => None,
-                };
-                let hold = NewHold {
-                    owner: hold.owner,
-                    name: hold.name,
-                    typed_names: hold.typed_names,
-                    length_ms,
-                };
-                additions.push(Addition { hold: Some(hold), ..Addition::to(id.clone()) });
+/// Decides where the files of own packages are stored, which depends on what is published under their names. It does not ask whether they
+/// may replace that.
+pub(super) fn place_files(ledger: &Ledger, artifacts: &mut [RecordWithMirror]) -> Replacement {
+    let mut replacement = Replacement::default();
+    for (site, record) in artifacts {
+        if !record.is_own || !record.kind.family().is_package() {
+            continue;
+        }
+        let id = repository_of(site, record).version(record.version.as_str());
+        let name = record.name();
+        let published = published_records(ledger, &id);
+        for file in &mut record.files {
+            file.replacements = None;
+            let Some((earlier_record, earlier)) = published.iter().find_map(|record| {
+                Some((record, record.files.iter().find(|other| other.name == file.name)?))
+            }) else {
+                continue;
+            };
+            let is_replaced = earlier.digest != file.digest;
+            let count = earlier.replacements.map_or(0, NonZeroU32::get);
+            file.replacements = NonZeroU32::new(count.saturating_add(is_replaced.into()));
+            if is_replaced {
+                replacement.versions.insert(name.clone());
+            }
+            // A partial backup may have recorded the file without bringing it.
+            if file.replacements.is_some()
+                && let Some(key) = key_of(site.route(), &earlier_record.path_of(earlier))
+                && ledger.items_of(&key).any(|(other, _)| *other == id)
+            {
+                replacement.preconditions.push(Precondition::File(id.clone(), key.clone()));
+                if is_replaced {
+                    let addition = Addition::to(id.clone());
+                    replacement.additions.push(Addition { superseded_keys: vec![key], ..addition });
+                }
             }
         }
-        additions
     }
+    replacement
+}
+
+/// If `path` at the node is the link of a successor, returns the path under which that is stored.
+pub(super) fn successor_at(
+    ledger: &Ledger,
+    routes: &Routes,
+    host: &str,
+    path: &str,
+) -> Option<String> {
+    let route = routes.choose(host, path).ok()??;
+    route.family()?.uploads()?;
+    let link = path.strip_prefix(&route.settings.path)?;
+    let subject = route.preset()?.subject(&UpstreamLocation::from_path(link, None))?;
+    let id = RepositoryId::new(mirror_of(route)?, &subject.repository).version(subject.version?);
+    published_records(ledger, &id).iter().find_map(|record| {
+        let mut successors = record.files.iter().filter(|file| file.replacements.is_some());
+        let file =
+            successors.find(|file| key_of(route, &record.link_of(file)) == key_of(route, link))?;
+        Some(route.settings.path.clone() + &record.path_of(file))
+    })
+}
+
+fn published_records(ledger: &Ledger, id: &ItemId) -> Vec<ArtifactRecord> {
+    ledger.item(id).filter(|item| item.is_own()).map_or_default(|item| item.records().collect())
+}
+
+pub(super) fn key_of(route: &Arc<Route>, path: &str) -> Option<Text> {
+    Some(KeepablePath::relative_to(route, path)?.stem().into())
 }

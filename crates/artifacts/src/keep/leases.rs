@@ -58,28 +58,6 @@ impl Leases {
         Ok(lease)
     }
 
-    /// Runs `purge`, and then replaces `lease` by a new one for the same `files`, because a lease cannot commit a file that was purged from
-    /// it. The new one inherits the room without a check, which could otherwise refuse the successor of a file that is already gone.
-    pub(crate) async fn restart_after<T>(
-        &self,
-        purge: impl Future<Output = Result<T, KeepError>>,
-        lease: &mut CommandLease,
-        requester: &Requester,
-        files: Vec<File>,
-    ) -> Result<T, KeepError> {
-        let reservation_guard = self.reservation_lock.lock().await;
-        let phase = lease.phase()?;
-        let output = purge.await?;
-        let next_lease = self.local.begin(requester, phase, files).await;
-        let next_lease = next_lease.map_err(|error| self.members.explain_no_space(error))?;
-        drop(reservation_guard);
-        std::mem::replace(lease, next_lease).end().await;
-        if let Some(replicator) = &self.replicator {
-            lease.renew_during(replicator.reserve_space()).await;
-        }
-        Ok(output)
-    }
-
     pub(crate) fn resume(&self, requester: &Requester, id: LeaseId) -> CommandLease {
         self.local.resume(requester, id)
     }

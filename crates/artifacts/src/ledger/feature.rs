@@ -17,10 +17,15 @@ pub(crate) enum ReleaseFeature {
     PruneWithTags,
     /// Without it, a member would serve the highest version that has had a tag, and could publish none above a label.
     Labels,
+    /// Without it, a member would not find the bytes with which an update has replaced an own file.
+    Successors,
 }
 
 impl ReleaseFeature {
     pub(crate) fn of_record(record: &ArtifactRecord) -> Option<Self> {
+        if record.files.iter().any(|file| file.replacements.is_some()) {
+            return Some(Self::Successors);
+        }
         let is_own_package = record.is_own && record.kind.family() != Family::Hub;
         Self::of_kind(record.kind).or(is_own_package.then_some(Self::OwnPackages))
     }
@@ -46,7 +51,8 @@ impl ReleaseFeature {
             Self::OwnPackages => status.has_own_packages,
             Self::Records(kind) => kind.is_among_first(status.record_kinds),
             Self::PruneWithTags => status.prunes_with_tags,
-            Self::Labels => status.has_labels,
+            // One release has brought both.
+            Self::Labels | Self::Successors => status.has_labels,
         }
     }
 
@@ -64,6 +70,9 @@ impl ReleaseFeature {
             ),
             Self::Labels => KeepError::Conflict(
                 "tags and deprecations of packages cannot be changed until all members run this release; upgrade the others".to_owned(),
+            ),
+            Self::Successors => KeepError::Conflict(
+                "an update cannot replace a published file until all members run this release; upgrade the others".to_owned(),
             ),
         }
     }

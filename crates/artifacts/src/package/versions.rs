@@ -84,7 +84,11 @@ pub(crate) async fn list_versions(
                 .iter()
                 .map(|file| spelling::path(&record.path_of(file)).into_owned())
                 .collect();
-            files.retain(|(_, path), _| paths.contains(path));
+            // An interrupted update leaves other bytes under a path that differs only in its query.
+            for keys in files.values_mut() {
+                keys.retain(|(key, _)| paths.contains(&*spelling::path(key.target())));
+            }
+            files.retain(|_, keys| !keys.is_empty());
             if files.is_empty() {
                 continue;
             }

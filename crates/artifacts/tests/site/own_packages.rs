@@ -97,23 +97,42 @@ fn no_member_serves_the_bytes_that_an_update_has_replaced() {
 }
 
 #[test]
-fn an_update_replaces_a_file_although_nothing_more_can_be_kept() {
+fn an_update_without_room_for_both_builds_replaces_nothing() {
     let [forth, back] = [[Build::First, Build::Second], [Build::Second, Build::First]]
         .map(|[base, build]| Step::Run(0, update(TARBALL, base, build)));
-    assert_eq!(passes(1, &[RESERVE, back, Step::Fill, forth]), [Answer::Done, Answer::Done]);
+    assert_eq!(passes(1, &[RESERVE, back, Step::Fill, forth]), [Answer::Done, Answer::NoRoom]);
 }
 
 #[test]
-fn a_repeated_update_finishes_an_interrupted_replacement() {
+fn an_interrupted_update_replaces_all_files_or_none() {
     for (members, trouble) in [(1, Trouble::Kill(0)), (3, Trouble::Leave)] {
+        let forth = update(WHEEL, Build::First, Build::Second);
         let mut steps = vec![RESERVE, publish(0, WHEEL, Build::First)];
         for events in (1..60).step_by(rounds(7, 1)) {
             steps.extend([
-                Step::Interrupt(0, update(WHEEL, Build::First, Build::Second), events, trouble),
+                Step::Interrupt(0, forth, events, trouble),
+                Step::TryBackup(0),
                 Step::Run(0, update(WHEEL, Build::Second, Build::First)),
             ]);
         }
         passes(members, &steps);
+    }
+}
+
+#[test]
+fn no_command_beside_an_update_brings_the_replaced_bytes_back() {
+    let forth = Trouble::Run(1, update(TARBALL, Build::First, Build::Second));
+    let backup = Action::Deliver(Delivery { release: TARBALL, build: Build::First, base: None });
+    for action in [Action::Tag(TARBALL), Action::Slip(TARBALL, Slip::KeepBriefly), backup] {
+        let mut steps = vec![RESERVE, publish(0, TARBALL, Build::First)];
+        for events in (1..30).step_by(rounds(6, 1)) {
+            steps.extend([
+                Step::Interrupt(0, action, events, forth),
+                Step::Run(0, update(TARBALL, Build::Second, Build::First)),
+                Step::Run(0, Action::Untag),
+            ]);
+        }
+        passes(2, &steps);
     }
 }
 

@@ -1,11 +1,14 @@
 //! Adds files, records, tags and holds.
 use std::collections::BTreeMap;
 
+use super::purge::purge;
 use crate::catalog::{Catalog, EditScope};
 use crate::change::{Addition, NewHold, NewTag, Precondition};
 use crate::error::LedgerError;
 use crate::names::{ItemId, TagId};
-use crate::state::{ChangeId, File, Hold, HoldEnd, Item, Lease, TagEntry, VersionVector};
+use crate::state::{
+    ChangeId, Discard, File, Hold, HoldEnd, Item, Lease, Purge, TagEntry, VersionVector,
+};
 
 pub(super) fn check(
     catalog: &Catalog,
@@ -31,6 +34,9 @@ pub(crate) fn check_preconditions(
                 let mut holds = catalog.item(id).into_iter().flat_map(Item::holds);
                 (id, holds.any(|hold| hold.owner == *owner))
             }
+            Precondition::File(id, key) => {
+                (id, catalog.item(id).is_some_and(|item| item.files_at(key).next().is_some()))
+            }
         };
         if !is_met {
             return Err(LedgerError::Gone(catalog.original_case_name(id)));
@@ -48,7 +54,9 @@ pub(super) fn add(
 ) {
     let mut by_item = BTreeMap::<ItemId, Vec<Addition>>::new();
     let mut by_tag = BTreeMap::<TagId, Vec<TagEntry>>::new();
+    let mut superseded_keys = Vec::new();
     for mut addition in additions {
+        superseded_keys.append(&mut addition.superseded_keys);
         if let ItemId::Version(repository, version) = &addition.item {
             for NewTag { name, signature, keys } in addition.tags.drain(..) {
                 let entry = TagEntry { version: version.clone(), signature, keys, time_ms };
@@ -60,6 +68,9 @@ pub(super) fn add(
     for (id, additions) in by_item {
         add_to_item(catalog, &id, additions, as_of, change, time_ms);
     }
+    // This comes after the additions, because an item that lost its last file would lose its holds too.
+    purge(catalog, superseded_keys.iter().cloned().map(Purge::Key), false);
+    catalog.effects.discards.extend(superseded_keys.into_iter().map(Discard::Stem));
     for (id, mut entries) in by_tag {
         entries.retain(|entry| catalog.item(&id.0.version(entry.version.clone())).is_some());
         catalog.edit_tag(&id, |history| history.extend(entries, change));

@@ -1,6 +1,6 @@
 //! Commits that may renew an item or a hold, but must not restore it.
 use straightway_ledger::{
-    Action, Command, Effects, HoldSelector, LeaseId, LedgerError, Precondition, Purge,
+    Action, Addition, Command, Effects, HoldSelector, LeaseId, LedgerError, Precondition, Purge,
 };
 
 use crate::kit::{Options as _, Site, adding, freed, id, item, lock, purging, renewing};
@@ -59,4 +59,22 @@ fn a_stored_command_may_lack_the_field() {
     let json = serde_json::to_string(&command).expect("JSON");
     assert!(!json.contains("preconditions"), "{json}");
     assert_eq!(serde_json::from_str::<Command>(&json).expect("a command"), command);
+}
+
+#[test]
+fn a_successor_takes_the_place_of_a_file_once() {
+    let mut site = Site::with(1, [item("m@1", &["a"]).own().held(lock("l"), Some(1))]);
+    let [first, second] = ["b", "c"].map(|successor| {
+        let addition =
+            Addition { superseded_keys: vec!["m@1/a".into()], ..item("m@1", &[successor]) };
+        let lease = site.lease(&addition);
+        let precondition = Precondition::File(id("m@1"), "m@1/a".into());
+        Action::Commit(Some(lease), renewing(addition, vec![precondition]))
+    });
+    assert!(first.removes_responses());
+    let effects = site.act(first).expect("a change");
+    assert_eq!(freed(&effects), ["m@1/a"]);
+    assert_eq!(site.held_until_day("m@1"), Some(1));
+    let outcome = site.act(second);
+    assert!(matches!(outcome, Err(LedgerError::Gone(_))), "{outcome:?}");
 }

@@ -49,7 +49,7 @@ impl SupersededFiles {
 }
 
 fn place_in(package: &ArtifactRecord, file: &RecordedFile) -> FilePlace {
-    (package.name(), package.mirror.clone(), package.path_of(file))
+    (package.name(), package.mirror.clone(), package.link_of(file))
 }
 
 fn place_of(file: &EarlierFile) -> FilePlace {

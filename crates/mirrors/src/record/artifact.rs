@@ -1,5 +1,6 @@
 //! [`ArtifactRecord`]: what one version of a model, an image or a package consists of.
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -154,6 +155,9 @@ pub struct RecordedFile {
     /// Who could read the file at this site when it was imported or kept. Bundles omit it.
     #[serde(default, skip_serializing_if = "FileReaders::is_unknown")]
     pub readers: FileReaders,
+    /// For an own package: how often an update has given the file other bytes at this site. Bundles omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replacements: Option<NonZeroU32>,
     /// The hex digest of the blob with the file's content. `None` if the bundle does not contain the content.
     #[serde(skip)]
     pub blob: Option<String>,
@@ -180,6 +184,7 @@ impl RecordedFile {
             is_omitted: false,
             is_withdrawn: false,
             readers: FileReaders::default(),
+            replacements: None,
             blob: None,
             media_type: None,
         }
@@ -240,9 +245,19 @@ impl ArtifactRecord {
         self.is_own && self.kind.family().has_labels()
     }
 
-    /// The percent-encoded path relative to the mirror at which an import stores a file.
-    pub fn path_of(&self, file: &RecordedFile) -> String {
+    /// The percent-encoded path relative to the mirror at which clients get an imported file.
+    pub fn link_of(&self, file: &RecordedFile) -> String {
         self.kind.rules().path_of(self, file)
+    }
+
+    /// The path at which an import stores a file. That is its [link](Self::link_of), but the successor of other bytes has its digest in a
+    /// query, so that it can be stored beside them.
+    pub fn path_of(&self, file: &RecordedFile) -> String {
+        let link = self.link_of(file);
+        match file.replacements {
+            Some(_) => format!("{link}?straightway-digest={}", file.digest.hex()),
+            None => link,
+        }
     }
 
     /// Returns the mirror-relative paths at which `file` may be cached: its recorded download path, if any, then the path that imports use.
@@ -271,12 +286,13 @@ impl ArtifactRecord {
         !self.import_routes.is_empty() && !self.import_routes.contains(key_path)
     }
 
-    /// Removes all notes on who may read the version, which are true of one site only.
-    pub fn clear_readers(&mut self) {
+    /// Removes what is true of one site only: who may read the version, and where its files are stored.
+    pub fn clear_site_notes(&mut self) {
         self.page_scopes.clear();
         self.import_routes.clear();
         for file in &mut self.files {
             file.readers = FileReaders::default();
+            file.replacements = None;
         }
     }
 
@@ -299,6 +315,12 @@ impl ArtifactRecord {
         }
         for file in &mut self.files {
             let Some(other_file) = other_files.remove(&file.name) else { continue };
+            // A command that has read the version before an update must not describe the replaced bytes again.
+            if file.replacements < other_file.replacements {
+                file.clone_from(other_file);
+                self.document.clone_from(&other.document);
+                self.description.clone_from(&other.description);
+            }
             file.is_omitted &= other_file.is_omitted;
             if file.digest == other_file.digest {
                 file.readers.inherit(&other_file.readers);

@@ -21,6 +21,14 @@ pub fn path(raw_path: &str) -> Cow<'_, str> {
     if path == raw_path { raw_path.into() } else { path.into() }
 }
 
+/// Like [`path`], for a path that may have a query. That stays as it is.
+pub(crate) fn path_before_query(target: &str) -> Cow<'_, str> {
+    match target.split_once('?') {
+        Some((raw_path, query)) => format!("{}?{query}", path(raw_path)).into(),
+        None => path(target),
+    }
+}
+
 /// Normalizes a query's percent-encoding, and sorts its parameters by name. Returns `None` if there are no parameters.
 pub(super) fn normalize_query(raw_query: &str) -> Option<String> {
     let is_plain = |byte: u8| is_unreserved(byte) || b":@/,".contains(&byte);

@@ -59,7 +59,6 @@ impl Generator {
             return Step::Run(pick, Action::Untag);
         }
         match self.random.below(20) {
-            0..3 if self.kind != Kind::Image => Step::Run(pick, Action::Deliver(self.delivery())),
             0..7 => Step::Run(pick, self.action()),
             7..15 => {
                 let limit = self.random.one_of(&[10, 30, 60]);
@@ -80,6 +79,9 @@ impl Generator {
         }
         if self.kind == Kind::Npm && self.random.one_in(3) {
             return Action::Tag(release);
+        }
+        if self.kind != Kind::Image && self.random.one_in(4) {
+            return Action::Deliver(self.delivery());
         }
         match self.random.below(18) {
             // The tag of an image may move, so it has nothing to refuse.

@@ -17,7 +17,7 @@ pub(super) const TAG: &str = "next";
 pub(super) enum Action {
     /// An import without `--keep`.
     Publish(Release, Build),
-    /// The import of a backup or an update. If it is interrupted, it is repeated.
+    /// The import of a backup or an update.
     Deliver(Delivery),
     Remove(Release),
     /// The command `tag`, for a release of npm.

@@ -143,9 +143,6 @@ impl Run {
             Step::Run(pick, action) => self.run_command(pick, action)?,
             Step::Interrupt(pick, action, events, trouble) => {
                 self.interrupt(pick, action, events, trouble)?;
-                if matches!(action, Action::Deliver(_)) {
-                    self.run_command(pick, action)?;
-                }
             }
             Step::Kill(pick) => self.kill(pick)?,
             Step::Return(catch_up) => {

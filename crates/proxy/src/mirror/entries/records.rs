@@ -178,7 +178,7 @@ impl<'a> RecordReader<'a> {
 
     /// Resolves a file path from an artifact record to a cacheable mirror resource, on any upstream host.
     pub(crate) fn locate(&self, path: &str) -> Option<NodePath> {
-        self.reader.locate_anywhere(&spelling::path(path))
+        self.reader.locate_anywhere(&spelling::path_before_query(path))
     }
 
     /// Whether this client may read the file at `path`, judging only by the cache. True if the file or its headers are cached, either as
@@ -229,7 +229,8 @@ impl<'a> RecordReader<'a> {
         let path = self.path_of(location);
         versions.into_iter().find_map(|StoredRecord { artifact, .. }| {
             let file = artifact.files.iter().find(|file| {
-                artifact.candidate_paths(file).iter().any(|other| *spelling::path(other) == *path)
+                let link = artifact.link_of(file);
+                file.path.iter().chain([&link]).any(|other| *spelling::path(other) == *path)
             })?;
             Some((artifact, file))
         })

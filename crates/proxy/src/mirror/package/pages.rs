@@ -119,16 +119,21 @@ impl PackagePages<'_> {
         let make_plan = async move {
             let mut versions = records.listed_versions().await;
             versions.retain(|record| page.lists(&record.artifact));
-            let links_of = |record: &StoredRecord| -> Vec<_> {
-                let artifact = &record.artifact;
-                artifact.files.iter().map(|file| base.clone() + &artifact.path_of(file)).collect()
-            };
-            let unkept = versions.iter().copied().filter(|record| !record.is_kept);
-            let stored_by_link =
-                self.check_links_stored(records, unkept.flat_map(links_of).collect()).await;
+            let mut unkept_urls = Vec::new();
+            for StoredRecord { artifact, .. } in versions.iter().filter(|record| !record.is_kept) {
+                unkept_urls
+                    .extend(artifact.files.iter().map(|it| base.clone() + &artifact.path_of(it)));
+            }
+            let stored_by_url = self.check_links_stored(records, unkept_urls).await;
             let with_links = versions.into_iter().filter_map(|record| {
-                let mut links: Vec<_> = links_of(record).into_iter().enumerate().collect();
-                links.retain(|(_, link)| stored_by_link.get(link) != Some(&false));
+                let artifact = &record.artifact;
+                let mut links = Vec::new();
+                for (index, file) in artifact.files.iter().enumerate() {
+                    let url = || base.clone() + &artifact.path_of(file);
+                    if record.is_kept || stored_by_url.get(&url()) != Some(&false) {
+                        links.push((index, base.clone() + &artifact.link_of(file)));
+                    }
+                }
                 (!links.is_empty()).then_some((record, links))
             });
             let additions = own_additions(with_links.collect(), offers_metadata);

@@ -92,6 +92,43 @@ fn an_update_replaces_only_the_bytes_of_its_base() {
 }
 
 #[test]
+fn clients_and_commands_find_a_successor_under_its_usual_link() {
+    let [centre, lab, third] = [(); 3].map(|()| Site::start(""));
+    let builds = |content: &str| [build(content), tarball("@acme/ui", "1.0.0", content.as_bytes())];
+    for file in builds("the longer mistake") {
+        publish(&centre, file);
+    }
+    let base = export(&centre, "base", &[]);
+    centre.run(&["rm", "pypi:acme-tools", "npm:@acme/ui"]).unwrap();
+    for file in builds("right") {
+        publish(&centre, file);
+    }
+    let update = export(&centre, "update", &[&base]);
+    import(&lab, &[&base]);
+    import(&lab, &[&update]);
+    publish(&centre, tarball("@acme/ui", "2.0.0", b""));
+    import(&lab, &[&export(&centre, "next", &[&update])]);
+    publish(&lab, build("right"));
+    lab.run(&["warm", "pypi:acme-tools@1.0", "npm:@acme/ui@1.0.0", "--keep", "1d"]).unwrap();
+    lab.run(&["verify", "pypi:", "npm:"]).unwrap();
+    let backup = export(&lab, "backup", &[]);
+    assert!(memchr::memmem::find(&fs::read(&backup).unwrap(), b"replacements").is_none());
+    import(&third, &[&backup]);
+
+    for site in [&lab, &third] {
+        let bodies = [WHEEL, "/npm/@acme/ui/-/ui-1.0.0.tgz"].map(|path| site.get(path).body);
+        assert!(bodies == builds("right").map(|(_, bytes)| bytes));
+        assert_eq!(site.get(&format!("{WHEEL}.metadata")).status, 200);
+        let pages = ["/pypi/simple/acme-tools/", "/npm/@acme/ui"].map(|path| site.get(path).body);
+        let listed = site.run(&["ls", "--json"]).unwrap();
+        assert!(!String::from_utf8(pages.concat()).unwrap().contains("straightway-digest"));
+        assert!(!listed.contains("lost") && !listed.contains("incomplete"), "{listed}");
+    }
+    lab.run(&["rm", "pypi:acme-tools", "npm:@acme/ui"]).unwrap();
+    assert_eq!(lab.run(&["ls", "--json", "http"]).unwrap(), "[]\n");
+}
+
+#[test]
 fn a_publisher_and_a_single_file_replace_nothing() {
     let [cert, key] = ["tls-cert.pem", "tls-key.pem"].map(|it| fixture(it).display().to_string());
     let centre = Site::start("");

@@ -228,8 +228,7 @@ impl TransferMirror {
     fn try_request(&self, path: &str, form: &EntrySelector, accept: &str) -> Option<ProxyRequest> {
         let route = &self.template_request.route;
         let (host, _) = self.template_request.client_url();
-        let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
-        let node_path = format!("{}{}{query}", route.settings.path, spelling::path(path));
+        let node_path = format!("{}{}", route.settings.path, spelling::path_before_query(path));
         let node_path: PathAndQuery = node_path.parse().ok()?;
         let MirrorRouting::Cached(located) = route.locate(&Uri::from(node_path.clone()), accept)
         else {
