@@ -7,7 +7,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from rig import AUTHORITY, CERTIFICATE, FILES_PORT, KEY, MIRROR_PORT, ORIGIN_PORT, SCRATCH, Failure, run
+from rig import (
+    AUTHORITY,
+    CERTIFICATE,
+    FILES_PORT,
+    KEY,
+    MIRROR_PORT,
+    ORIGIN_PORT,
+    SCRATCH,
+    Failure,
+    run,
+)
 
 LINK_BYTES_PER_SECOND = 100_000_000
 #: The most that Linux lets a connection send in one round trip.
@@ -38,7 +48,7 @@ def isolated(round_trip_ms: int) -> Iterator[None]:
 
 
 def make_certificate() -> None:
-    request = "openssl req -x509 -days 7 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes".split()
+    request = ["openssl", "req", "-x509", "-days", "7", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     authority_key = SCRATCH / "authority.key"
     run(*request, "-subj=/CN=authority", "-addext=keyUsage=keyCertSign", "-keyout", authority_key, "-out", AUTHORITY)
     uses = ["basicConstraints=CA:FALSE", "extendedKeyUsage=serverAuth", "subjectAltName=IP:127.0.0.1,DNS:localhost"]

@@ -28,10 +28,35 @@ WEB = {
     "jest": "29",
     "prettier": "3",
 }
-PYTHON = "fastapi uvicorn sqlalchemy alembic pydantic-settings pandas scikit-learn boto3 requests httpx jinja2 pytest ruff".split()
+PYTHON = [
+    "fastapi",
+    "uvicorn",
+    "sqlalchemy",
+    "alembic",
+    "pydantic-settings",
+    "pandas",
+    "scikit-learn",
+    "boto3",
+    "requests",
+    "httpx",
+    "jinja2",
+    "pytest",
+    "ruff",
+]
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
-MODEL_FILES = """config.json config_sentence_transformers.json modules.json sentence_bert_config.json README.md vocab.txt
-    special_tokens_map.json tokenizer.json tokenizer_config.json 1_Pooling/config.json model.safetensors""".split()
+MODEL_FILES = [
+    "config.json",
+    "config_sentence_transformers.json",
+    "modules.json",
+    "sentence_bert_config.json",
+    "README.md",
+    "vocab.txt",
+    "special_tokens_map.json",
+    "tokenizer.json",
+    "tokenizer_config.json",
+    "1_Pooling/config.json",
+    "model.safetensors",
+]
 IMAGE = "team/app"
 
 #: A package with at least this number of versions is taken to have a release every day.
@@ -39,8 +64,7 @@ DAILY_VERSIONS = 1000
 FULL = "application/json"
 ABBREVIATED = "application/vnd.npm.install-v1+json"
 SIMPLE = "application/vnd.pypi.simple.v1+json"
-ABBREVIATED_FIELDS = """name version deprecated dependencies optionalDependencies devDependencies bundleDependencies bin
-    peerDependencies peerDependenciesMeta directories dist engines funding cpu os _hasShrinkwrap hasInstallScript""".split()
+ABBREVIATED_FIELDS = ["name", "version", "deprecated", "dependencies", "optionalDependencies", "devDependencies", "bundleDependencies", "bin", "peerDependencies", "peerDependenciesMeta", "directories", "dist", "engines", "funding", "cpu", "os", "_hasShrinkwrap", "hasInstallScript"]
 
 
 @dataclass

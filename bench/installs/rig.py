@@ -51,7 +51,7 @@ def run_main(main: Callable[[], None]) -> None:
 def run(*command: str | Path, cwd: Path = TOP, env: Mapping[str, str] | None = None) -> bytes:
     """The output of a command, which must succeed."""
     try:
-        result = subprocess.run(command, cwd=cwd, env=env, input=b"", capture_output=True, timeout=1200)
+        result = subprocess.run(command, cwd=cwd, env=env, input=b"", capture_output=True, timeout=1200, check=False)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Failure(str(error)) from error
     if result.returncode:

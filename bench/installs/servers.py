@@ -7,7 +7,17 @@ from pathlib import Path
 
 from process import Process
 from programs import program
-from rig import AUTHORITY, CERTIFICATE, FILES, KEY, MIRROR, MIRROR_FILES, MIRROR_PORT, ORIGIN, address
+from rig import (
+    AUTHORITY,
+    CERTIFICATE,
+    FILES,
+    KEY,
+    MIRROR,
+    MIRROR_FILES,
+    MIRROR_PORT,
+    ORIGIN,
+    address,
+)
 
 
 @dataclass

@@ -24,7 +24,17 @@ import yaml
 from containerd import Containerd  # noqa: F401 (unittest runs the classes of this module)
 from hub import COMMIT, FILES, MODEL, Hub
 from network import DNS_CACHE_SECONDS, GATEWAY, Network, run
-from release import CHART, NAME, SERVICE_HOST, Json, Release, find, helm, render, wait_until
+from release import (
+    CHART,
+    NAME,
+    SERVICE_HOST,
+    Json,
+    Release,
+    find,
+    helm,
+    render,
+    wait_until,
+)
 from upgrades import Upgrades  # noqa: F401
 
 TOP = CHART.parents[2]
