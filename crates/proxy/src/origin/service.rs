@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use http::header::{CACHE_CONTROL, VIA};
 use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Body as _;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::accounts::Accounts;
 use super::hidden_failures::HiddenFailures;
@@ -51,13 +51,6 @@ pub(crate) enum FirstHop {
     /// To the cluster member that owns the cache key. That member returns only the headers if the body is split across members.
     OwnerAllowHeadOnly,
     Origin,
-}
-
-/// Why no member has supplied a stored response.
-enum NoCopy {
-    Absent,
-    /// Only [lagging](MemberLookup::Lagging) members have one.
-    Lagging,
 }
 
 impl OriginService {
@@ -200,15 +193,22 @@ impl OriginService {
         let outgoing =
             || request.to_member(&request.to_origin(method.clone(), headers.clone(), no_body()));
         let directive = directive.unwrap_or(ONLY_CACHED_ANY_AGE);
-        let mut pauses = catch_up_pauses();
-        loop {
-            let holders = members.holders(&request.owner_key(), &request.route.settings);
+        let ask = async |holders: Vec<(u64, Route)>| {
             let member_requests = holders.into_iter().map(|holder| (holder, outgoing())).collect();
-            match self.find_stored_on_members(request, member_requests, directive.clone()).await {
-                Err(NoCopy::Lagging) => sleep(pauses.next()?).await,
-                outcome => return outcome.ok(),
+            self.find_stored_on_members(request, member_requests, directive.clone()).await
+        };
+        let mut outcome = ask(members.holders(&request.owner_key(), &request.route.settings)).await;
+        let deadline = Instant::now() + MEMBER_LOOKUP_TIMEOUT;
+        for pause in catch_up_pauses() {
+            match outcome {
+                Err(lagging) if !lagging.is_empty() => {
+                    sleep(pause).await;
+                    outcome = timeout_at(deadline, ask(lagging)).await.ok()?;
+                }
+                _ => break,
             }
         }
+        outcome.ok()
     }
 
     /// Asks one member for a cached response, with `directive` as `Cache-Control`.
@@ -276,15 +276,15 @@ impl OriginService {
     }
 
     /// Sends each request in `member_requests` to its member in turn, with `directive` as `Cache-Control`. Returns the first cached
-    /// response found.
+    /// response found, or else the members that have one but are [lagging](MemberLookup::Lagging).
     async fn find_stored_on_members(
         &self,
         request: &ProxyRequest,
         member_requests: Vec<((u64, Route), Request<RequestBody>)>,
         directive: HeaderValue,
-    ) -> Result<OriginResponse, NoCopy> {
-        let mut failure = NoCopy::Absent;
-        let Some(members) = &self.members else { return Err(failure) };
+    ) -> Result<OriginResponse, Vec<(u64, Route)>> {
+        let mut lagging = Vec::new();
+        let Some(members) = &self.members else { return Err(lagging) };
         let client = self.client_for(request);
         for (member, mut outgoing) in member_requests {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
@@ -299,11 +299,11 @@ impl OriginService {
                     // Clear `owner`. The sender does not own the key, so the check for a change of owner would otherwise abort the transfer.
                     return Ok(OriginResponse { owner: None, ..response });
                 }
-                Some(MemberLookup::Lagging) => failure = NoCopy::Lagging,
+                Some(MemberLookup::Lagging) => lagging.push(member),
                 Some(MemberLookup::Absent) | None => {}
             }
         }
-        Err(failure)
+        Err(lagging)
     }
 
     /// Returns the cluster peers if `request` may be forwarded to another member.
