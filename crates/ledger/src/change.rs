@@ -178,8 +178,9 @@ pub enum Precondition {
     Item(ItemId),
     /// The owner, such as a lock file, must still have a hold on the item, which protects the item from eviction.
     Hold(ItemId, HoldOwner),
-    /// The item must still have the file with this key. A member of an earlier release cannot read this, and fetches the whole ledger.
-    File(ItemId, Text),
+    /// The item must still have the file with this key and [generation](File::generation). A member of an earlier release cannot read
+    /// this, and fetches the whole ledger.
+    File(ItemId, Text, Option<u32>),
 }
 
 /// A request to protect an item from eviction, starting at the time of the change.

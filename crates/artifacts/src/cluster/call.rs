@@ -189,6 +189,9 @@ pub struct LedgerStatus {
     /// Whether its release reads the tags of own packages from their labels.
     #[serde(default)]
     pub(crate) has_labels: bool,
+    /// Whether its release finds the bytes with which an update has replaced an own file.
+    #[serde(default)]
+    pub(crate) has_successors: bool,
 }
 
 /// A ledger snapshot that an up-to-date member sends to a member that is catching up.

@@ -53,9 +53,14 @@ pub(super) fn place_files(ledger: &Ledger, artifacts: &mut [RecordWithMirror]) -
             // A partial backup may have recorded the file without bringing it.
             if file.replacements.is_some()
                 && let Some(key) = key_of(site.route(), &earlier_record.path_of(earlier))
-                && ledger.items_of(&key).any(|(other, _)| *other == id)
+                && let Some(entry) =
+                    ledger.item(&id).and_then(|it| it.files().find(|it| it.key == key))
             {
-                replacement.preconditions.push(Precondition::File(id.clone(), key.clone()));
+                replacement.preconditions.push(Precondition::File(
+                    id.clone(),
+                    key.clone(),
+                    entry.generation,
+                ));
                 if is_replaced {
                     let addition = Addition::to(id.clone());
                     replacement.additions.push(Addition { superseded_keys: vec![key], ..addition });

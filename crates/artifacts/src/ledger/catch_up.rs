@@ -125,6 +125,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
         record_kinds: RecordKind::ALL.len(),
         prunes_with_tags: true,
         has_labels: true,
+        has_successors: true,
     }
 }
 
@@ -433,6 +434,7 @@ mod tests {
             record_kinds: RecordKind::ALL.len(),
             prunes_with_tags: true,
             has_labels: true,
+            has_successors: true,
         };
         let peer = |sync_state, rank| Reported(status(sync_state, rank));
         for (what, sync_state, rank, was_current, first, third, step) in [

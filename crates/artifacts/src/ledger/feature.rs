@@ -51,8 +51,8 @@ impl ReleaseFeature {
             Self::OwnPackages => status.has_own_packages,
             Self::Records(kind) => kind.is_among_first(status.record_kinds),
             Self::PruneWithTags => status.prunes_with_tags,
-            // One release has brought both.
-            Self::Labels | Self::Successors => status.has_labels,
+            Self::Labels => status.has_labels,
+            Self::Successors => status.has_successors,
         }
     }
 

@@ -34,8 +34,9 @@ pub(crate) fn check_preconditions(
                 let mut holds = catalog.item(id).into_iter().flat_map(Item::holds);
                 (id, holds.any(|hold| hold.owner == *owner))
             }
-            Precondition::File(id, key) => {
-                (id, catalog.item(id).is_some_and(|item| item.files_at(key).next().is_some()))
+            Precondition::File(id, key, generation) => {
+                let mut files = catalog.item(id).into_iter().flat_map(|item| item.files_at(key));
+                (id, files.any(|file| file.generation == *generation))
             }
         };
         if !is_met {

@@ -61,20 +61,34 @@ fn a_stored_command_may_lack_the_field() {
     assert_eq!(serde_json::from_str::<Command>(&json).expect("a command"), command);
 }
 
+/// Begins the update that puts the file `successor` in the place of `a`, and returns its commit.
+fn replacing(site: &mut Site, successor: &str) -> Action {
+    let addition = Addition { superseded_keys: vec!["m@1/a".into()], ..item("m@1", &[successor]) };
+    let lease = site.lease(&addition);
+    let file = site.files_of("m@1/a").next().expect("a file");
+    let precondition = Precondition::File(id("m@1"), file.key.clone(), file.generation);
+    Action::Commit(Some(lease), renewing(addition, vec![precondition]))
+}
+
 #[test]
 fn a_successor_takes_the_place_of_a_file_once() {
     let mut site = Site::with(1, [item("m@1", &["a"]).own().held(lock("l"), Some(1))]);
-    let [first, second] = ["b", "c"].map(|successor| {
-        let addition =
-            Addition { superseded_keys: vec!["m@1/a".into()], ..item("m@1", &[successor]) };
-        let lease = site.lease(&addition);
-        let precondition = Precondition::File(id("m@1"), "m@1/a".into());
-        Action::Commit(Some(lease), renewing(addition, vec![precondition]))
-    });
+    let [first, second] = ["b", "c"].map(|successor| replacing(&mut site, successor));
     assert!(first.removes_responses());
     let effects = site.act(first).expect("a change");
     assert_eq!(freed(&effects), ["m@1/a"]);
     assert_eq!(site.held_until_day("m@1"), Some(1));
     let outcome = site.act(second);
+    assert!(matches!(outcome, Err(LedgerError::Gone(_))), "{outcome:?}");
+}
+
+#[test]
+fn a_successor_spares_a_file_that_was_published_again_meanwhile() {
+    let published = || item("m@1", &["a"]).own().kept();
+    let mut site = Site::with(1, [published()]);
+    let commit = replacing(&mut site, "b");
+    site.remove("m@1");
+    site.add(published());
+    let outcome = site.act(commit);
     assert!(matches!(outcome, Err(LedgerError::Gone(_))), "{outcome:?}");
 }
