@@ -81,10 +81,13 @@ impl ListedMirror {
     /// instructions.
     pub(crate) fn lines(&self) -> Vec<String> {
         let login = self.login.iter().map(|login| format!("  with a token: {login}"));
-        [format!("mirror {} of {}", self.kind, self.origin), format!("  {}", self.setting)]
-            .into_iter()
-            .chain(login)
-            .collect()
+        // An offline mirror needs no origin, and then has a placeholder.
+        let heading = if self.origin.ends_with(".invalid/") {
+            format!("mirror {} without an origin", self.kind)
+        } else {
+            format!("mirror {} of {}", self.kind, self.origin)
+        };
+        [heading, format!("  {}", self.setting)].into_iter().chain(login).collect()
     }
 }
 
@@ -129,6 +132,16 @@ pub(crate) fn split_port(authority: &str) -> (&str, &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_placeholder_of_an_origin_is_not_shown() {
+        let preset = straightway_mirrors::find_preset("conda").expect("a preset");
+        let route = RouteSettings::for_mirror(preset, Vec::new()).expect("a route");
+        let tokens = Tokens::new(&crate::config::groups::AccessSettings::default());
+        let node = PublicUrl::from_authority(false, "node").expect("a host");
+        let listed = ListedMirror::from_route(&route, &tokens, &node).expect("a mirror");
+        assert_eq!(listed.lines()[0], "mirror conda without an origin");
+    }
 
     #[test]
     fn clients_are_given_a_host_that_the_route_takes() {
