@@ -43,7 +43,15 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
     check_nodes("space stays in use after a purge of all", &|node| {
         let purge = || node.api("POST", "/api/purge", Some(&json!({ "all": true })));
         require(holds_in_time(|| purge().is_ok()), "the purge fails")?;
-        let ledger_bytes = MAX_LEDGER_BYTES * report.duration.as_secs().min(3600) / 3600;
+        // Only a single node's room for keeps shows what its ledger takes.
+        let ledger_bytes = if deployment.is_cluster() {
+            MAX_LEDGER_BYTES * report.duration.as_secs().min(3600) / 3600
+        } else {
+            let cache = &node.api("GET", "/api/stats", None)?["cache"];
+            let [limit, room] =
+                ["keep_limit_bytes", "keep_room_bytes"].map(|it| cache[it].as_u64());
+            limit.unwrap_or_default().saturating_sub(room.unwrap_or(u64::MAX))
+        };
         falls_to(OWN_BYTES + ledger_bytes, node, "/cache/bytes")
     });
     // Gives fsck something to read.

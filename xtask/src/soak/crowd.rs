@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use serde_json::Value;
 use straightway_testing::Random;
 use straightway_testing::http::{Answer, Client};
 
@@ -86,8 +87,10 @@ impl Crowd<'_> {
     fn ask_for(&mut self, name: &str) -> Option<()> {
         let tarball = crowd_origin::tarball_path(name, crowd_origin::VERSION);
         self.get(&format!("{PACKAGES}{name}"), |body| {
-            let page = String::from_utf8_lossy(body);
-            page.contains(&tarball) && page.contains(&crowd_origin::integrity(&tarball))
+            let page: Value = serde_json::from_slice(body).unwrap_or_default();
+            let dist = &page["versions"][crowd_origin::VERSION]["dist"];
+            dist["tarball"].as_str().is_some_and(|link| link.ends_with(&tarball))
+                && dist["integrity"] == crowd_origin::integrity(&tarball)
         })?;
         let weights = format!("{MODELS}soak/{name}/resolve/main/weights");
         let plain = format!("{PLAIN}{name}");
