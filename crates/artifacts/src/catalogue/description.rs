@@ -61,7 +61,7 @@ async fn read_own_metadata(
     }
     let kind = artifact.name.kind.family().package()?;
     let uploads = kind.uploads()?;
-    let path = artifact.files.iter().find_map(|file| uploads.metadata_of_archive(&file.path))?;
+    let path = artifact.files.iter().find_map(|file| uploads.metadata_of_archive(file.link()))?;
     let uri = format!("{}{path}", artifact.route.settings.path).parse().ok()?;
     let route = artifact.route.clone();
     let request = ProxyRequest::new(

@@ -105,7 +105,7 @@ impl ReaderView {
         versions.retain_mut(|version| {
             version.route = repository.route.clone();
             // A query may be a client's login, which the key does not tell.
-            version.files.retain(|file| !file.path.contains('?'));
+            version.files.retain(|file| !file.link().contains('?'));
             let has_file = match repository.preset.family() {
                 Family::Image => true,
                 // The pull of a gated model stores its list of files for all clients.

@@ -188,6 +188,11 @@ impl MissingReason {
 }
 
 impl ArtifactFile {
+    /// The path at which clients get the file. It differs from `path` only for an own file that an update has replaced.
+    pub fn link(&self) -> &str {
+        ArtifactRecord::link_at(&self.path)
+    }
+
     /// Returns the key prefix shared by the cache objects of the file's body, or `None` if the body's key is unknown.
     pub fn stem(&self) -> Option<&str> {
         Some(ResponseKey::parse(self.body_key.as_ref()?).kept_stem())

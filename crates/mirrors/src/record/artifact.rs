@@ -14,6 +14,8 @@ use crate::kind::RecordKind;
 
 /// Maximum number of aliases (other names at the hub) recorded for one model.
 pub(crate) const MAX_ALIASES: usize = 16;
+/// Stands between the link and the digest in the [path](ArtifactRecord::path_of) of a file that has replaced other bytes.
+const SUCCESSOR_QUERY: &str = "?straightway-digest=";
 
 /// The metadata of one version of a model, image or package. For models and packages, bundles store its JSON as the OCI config blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -255,9 +257,14 @@ impl ArtifactRecord {
     pub fn path_of(&self, file: &RecordedFile) -> String {
         let link = self.link_of(file);
         match file.replacements {
-            Some(_) => format!("{link}?straightway-digest={}", file.digest.hex()),
+            Some(_) => format!("{link}{SUCCESSOR_QUERY}{}", file.digest.hex()),
             None => link,
         }
+    }
+
+    /// The link of the file that is stored at `path`.
+    pub fn link_at(path: &str) -> &str {
+        path.split_once(SUCCESSOR_QUERY).map_or(path, |(link, _)| link)
     }
 
     /// Returns the mirror-relative paths at which `file` may be cached: its recorded download path, if any, then the path that imports use.
@@ -299,7 +306,7 @@ impl ArtifactRecord {
     /// Adds a package file that clients download from `path`. The path is recorded only if it is valid and differs from the file's default
     /// path.
     pub(crate) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
-        if is_safe_relative_path(path) && path != self.path_of(&file) {
+        if is_safe_relative_path(path) && path != self.link_of(&file) {
             file.path = Some(path.to_owned());
         }
         self.files.push(file);

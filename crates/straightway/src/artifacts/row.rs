@@ -206,7 +206,7 @@ impl ArtifactRow {
         }
         let file = |file: &ArtifactFile| FileRow {
             name: file.name.clone(),
-            path: format!("{}{}", artifact.route.settings.path, file.path),
+            path: format!("{}{}", artifact.route.settings.path, file.link()),
             bytes: file.len,
             stored_bytes: file.stored_bytes,
             missing: file.missing,

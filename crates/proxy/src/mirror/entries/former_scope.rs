@@ -237,7 +237,7 @@ impl<'a> FormerEntry<'a> {
         }
         // The file's URL does not settle this, because the route takes over the URLs of a deleted one that had a `host`.
         let has_file = |record: &ArtifactRecord| {
-            record.chosen_files().any(|file| *spelling::path(&record.path_of(file)) == *place.path)
+            record.chosen_files().any(|file| *spelling::path(&record.link_of(file)) == *place.path)
         };
         Some(foreign.is_empty() || local.into_iter().any(has_file))
     }

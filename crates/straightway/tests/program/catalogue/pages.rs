@@ -118,6 +118,27 @@ async fn an_own_wheel_is_described_whatever_its_size() {
 }
 
 #[tokio::test]
+async fn a_wheel_that_an_update_has_replaced_is_listed_and_described() {
+    let site = TeamSite::start(&private_mirrors(&service(), ""));
+    let metadata = b"Name: acme\nVersion: 1\nSummary: Kernels\n";
+    let kernels = vec![0; 33 << 20];
+    let archive = zip_of(&[("kernels", &kernels), ("acme-1.dist-info/METADATA", metadata)]);
+    for (file, flags) in [
+        (wheel_with("1", ""), "-o base"),
+        (("acme-1-py3-none-any.whl".into(), archive), "-o update --since base"),
+    ] {
+        site.import(file, "");
+        site.run("admin", &format!("export --kept {flags}"));
+        site.run("admin", "rm pypi:acme");
+    }
+    site.run("admin", "import base");
+    site.run("admin", "import update");
+    assert_eq!(description(&site, "pypi:acme").await, json!({ "summary": "Kernels" }));
+    let listed = site.json("team", "/api/artifacts?name=pypi:acme@1&files=true").await.to_string();
+    assert!(listed.contains(r#""/pypi/packages/acme-1-py3-none-any.whl""#), "{listed}");
+}
+
+#[tokio::test]
 async fn the_version_that_a_client_gets_comes_first() {
     let service = service();
     let site = TeamSite::start(&private_mirrors(&service, "deny = ['acme@3.0.0']"));

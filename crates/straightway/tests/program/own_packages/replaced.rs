@@ -112,7 +112,10 @@ fn clients_and_commands_find_a_successor_under_its_usual_link() {
     lab.run(&["warm", "pypi:acme-tools@1.0", "npm:@acme/ui@1.0.0", "--keep", "1d"]).unwrap();
     lab.run(&["verify", "pypi:", "npm:"]).unwrap();
     let backup = export(&lab, "backup", &[]);
-    assert!(memchr::memmem::find(&fs::read(&backup).unwrap(), b"replacements").is_none());
+    for site_note in [r#""replacements""#, r#""path":"packages/"#] {
+        let found = memchr::memmem::find(&fs::read(&backup).unwrap(), site_note.as_bytes());
+        assert_eq!(found, None, "{site_note}");
+    }
     import(&third, &[&backup]);
 
     for site in [&lab, &third] {
