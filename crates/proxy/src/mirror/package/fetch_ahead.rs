@@ -1,5 +1,5 @@
 //! Fetches ahead of an installing client. Its [`InstallPlan`](straightway_mirrors::InstallPlan) says what, and
-//! [`Installs`](crate::mirror::package::installs::Installs) how much.
+//! [`Installs`] how much.
 //!
 //! A guess is an ordinary request with the client's login, marked as background work. So it is verified and stored like any other, the
 //! client's own request joins it, and it yields when a quota runs low.

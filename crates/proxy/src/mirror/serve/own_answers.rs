@@ -1,4 +1,4 @@
-//! Answers the requests about [own names](crate::mirror::kept::own_names), from their records alone.
+//! Answers the requests about [own names](crate::mirror::kept::OwnNames), from their records alone.
 use futures_util::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};

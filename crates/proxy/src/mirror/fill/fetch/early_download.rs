@@ -1,4 +1,4 @@
-//! Fetches a name entry with the `GET` that also brings its [body](crate::mirror::entries::early_bodies).
+//! Fetches a name entry with the `GET` that also brings its [body](crate::mirror::entries::EarlyBodies).
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method};
 use straightway_mirrors::StorageForm;

@@ -1,7 +1,7 @@
 //! Finds out whether a resource that was fetched with credentials is public.
 //!
 //! The node repeats the request without credentials, and stores that response as for an anonymous client. Only the files of a hub need no
-//! request of their own, once their repository is [proved public](crate::mirror::hub::permit).
+//! request of their own, once their repository is proved public (`hub/permit.rs`).
 use futures_util::StreamExt as _;
 use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};

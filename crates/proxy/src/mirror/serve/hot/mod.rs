@@ -1,6 +1,6 @@
 //! A per-thread table of recent mirror responses, so that a repeated request skips the mirror's lookups.
 //!
-//! A response is reused for requests with the same [selector], which includes the credentials, until a part of its [basis] changes. Most
+//! A response is reused for requests with the same [selector], which includes the credentials, until a part of its basis changes. Most
 //! responses are built from one or two fresh cache entries that the client may read:
 //!
 //! | reuse ends on | detected through |
