@@ -251,7 +251,7 @@ impl Importer {
     fn reconcile(&self, bundle: &mut OpenBundle<'_>) -> Result<Replacement, KeepError> {
         let replacement =
             own::reconcile(&self.ledger.read(), &mut bundle.artifacts, &bundle.superseded)?;
-        bundle.report.replaced = replacement.versions.clone();
+        bundle.report.replaced.clone_from(&replacement.versions);
         Ok(replacement)
     }
 

@@ -3,7 +3,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
 
@@ -79,16 +79,7 @@ pub(crate) async fn list_versions(
         // The service's files and pages of that version may be cached from before, and must not pass for a part of the own one.
         let own_record = own_records.get(&version);
         if let Some(record) = own_record {
-            let paths: HashSet<_> = record
-                .files
-                .iter()
-                .map(|file| spelling::path(&record.path_of(file)).into_owned())
-                .collect();
-            // An interrupted update leaves other bytes under a path that differs only in its query.
-            for keys in files.values_mut() {
-                keys.retain(|(key, _)| paths.contains(&*spelling::path(key.target())));
-            }
-            files.retain(|_, keys| !keys.is_empty());
+            retain_recorded(&mut files, record);
             if files.is_empty() {
                 continue;
             }
@@ -128,6 +119,20 @@ pub(crate) async fn list_versions(
         versions.push(artifact);
     }
     versions
+}
+
+/// Leaves only the keys under which `record` has its files. An interrupted update leaves other bytes under a path that differs only in its
+/// query.
+fn retain_recorded(files: &mut BTreeMap<(String, String), FoundKeys<'_>>, record: &ArtifactRecord) {
+    let paths: HashSet<_> = record
+        .files
+        .iter()
+        .map(|file| spelling::path(&record.path_of(file)).into_owned())
+        .collect();
+    for keys in files.values_mut() {
+        keys.retain(|(key, _)| paths.contains(&*spelling::path(key.target())));
+    }
+    files.retain(|_, keys| !keys.is_empty());
 }
 
 /// Returns the answers for the repository's page among `responses`, the latest first.

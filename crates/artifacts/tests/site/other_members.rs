@@ -71,7 +71,7 @@ fn a_kept_file_is_served_while_its_holders_have_yet_to_apply_a_purge() {
         });
         site.timeline.pass(Duration::from_millis(100));
         let pulling = site.machines[0].spawn(|node| async move {
-            let file = version.files().into_iter().max_by_key(|it| it.bytes.len()).expect("a file");
+            let file = version.files().iter().max_by_key(|it| it.bytes.len()).expect("a file");
             node.download(version.repository, &file.path, None).await.map(|it| it == file.bytes)
         });
         site.timeline.pass(Duration::from_millis(300));

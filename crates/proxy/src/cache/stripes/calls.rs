@@ -151,7 +151,7 @@ impl HttpCache {
                             break it;
                         }
                         MemberLookup::Lagging if let Some(pause) = pauses.next() => {
-                            sleep(pause).await
+                            sleep(pause).await;
                         }
                         _ => return Ok(None),
                     }
