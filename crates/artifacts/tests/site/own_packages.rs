@@ -246,6 +246,22 @@ fn an_open_route_serves_no_file_of_an_unfinished_publication() {
 }
 
 #[test]
+fn a_pull_at_an_open_route_lists_no_version_that_is_published_beside_it() {
+    for kind in Kind::ALL {
+        let [release, _] = kind.releases();
+        let publication = Trouble::Run(1, Action::Publish(release, Build::First));
+        let mut steps = vec![Step::AddOpenRoutes, Step::Pull(0, release, true), RESERVE];
+        for events in 1..rounds(6, 20) {
+            steps.extend([
+                Step::Interrupt(2, Action::PullOpenly(release), events, publication),
+                Step::Run(0, Action::Remove(release)),
+            ]);
+        }
+        passes(rounds(2, 4), &steps);
+    }
+}
+
+#[test]
 fn nothing_is_published_without_the_room_to_keep_it() {
     let answers = passes(1, &[RESERVE, Step::Fill, publish(0, TARBALL, Build::First)]);
     assert_eq!(answers, [Answer::NoRoom]);

@@ -33,6 +33,11 @@ impl Neighbours {
 }
 
 impl Route {
+    /// Whether this mirror may serve `version`, which is an own one or one of the service.
+    pub(crate) fn shows(&self, version: &ArtifactRecord) -> bool {
+        !version.is_own || self.shows_own(version)
+    }
+
     /// Whether this mirror may serve the own `version`. Beside a stricter mirror, it must know that the version was published elsewhere.
     pub fn shows_own(&self, version: &ArtifactRecord) -> bool {
         let is_place_of_import = |key_path: &String| {

@@ -2,6 +2,9 @@
 //!
 //! A record grants no access by itself. It is visible only if one of its files is cached for that client. So a record disappears for a
 //! client whose credentials are refused, and for all clients after a purge.
+//!
+//! An own version exists only for the routes that [show](crate::Route::shows_own) it. The check for own names does not replace this,
+//! because a name's first version may be committed after it.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -20,7 +23,7 @@ use super::table_cache::RecordTable;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
-use crate::route::spelling;
+use crate::route::{RouteId, spelling};
 
 /// The table of a record with more files is made on another thread, because it would delay this thread's clients.
 const MAX_INLINE_FILES: usize = 256;
@@ -71,9 +74,22 @@ impl<'a> RecordReader<'a> {
         })
     }
 
-    /// Returns all of the repository's artifact records for this mirror, without checking the client's access.
+    /// Returns all of the repository's artifact records for this route, without checking the client's access.
     pub(crate) fn all(&self) -> Vec<&StoredRecord> {
-        self.records.for_root(&self.root).collect()
+        self.shown().collect()
+    }
+
+    fn shown(&self) -> impl Iterator<Item = &StoredRecord> {
+        self.records.for_root(&self.root).filter(|record| self.shows(record))
+    }
+
+    fn shows(&self, record: &StoredRecord) -> bool {
+        self.reader.client_request.route.shows(&record.artifact)
+    }
+
+    /// Whether the repository has an own version that only a stricter mirror serves.
+    pub(crate) fn has_hidden_version(&self) -> bool {
+        self.records.for_root(&self.root).any(|record| !self.shows(record))
     }
 
     /// The records at all mirrors, for another thread.
@@ -83,22 +99,18 @@ impl<'a> RecordReader<'a> {
 
     /// The own versions that this route may serve.
     pub(crate) fn own_versions(&self) -> Vec<&StoredRecord> {
-        self.records.for_root(&self.root).filter(|record| self.shows_own(record)).collect()
+        self.shown().filter(|record| record.artifact.is_own).collect()
     }
 
     pub(crate) fn has_own_version(&self) -> bool {
-        self.records.for_root(&self.root).any(|record| self.shows_own(record))
+        self.shown().any(|record| record.artifact.is_own)
     }
 
     /// Those of [`Self::own_versions`] that have a file of this name.
     pub(crate) fn own_versions_with(&self, file_name: &str) -> Vec<&StoredRecord> {
         let mut versions = self.records.with_file(&self.root, file_name);
-        versions.retain(|record| self.shows_own(record));
+        versions.retain(|record| record.artifact.is_own && self.shows(record));
         versions
-    }
-
-    fn shows_own(&self, StoredRecord { artifact, .. }: &StoredRecord) -> bool {
-        artifact.is_own && self.reader.client_request.route.shows_own(artifact)
     }
 
     /// The own versions that this route may list. Routes to one service share their records, but may not share the files.
@@ -117,12 +129,14 @@ impl<'a> RecordReader<'a> {
 
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
     /// routes are reloaded. Clients do not get the results of a dry run, which may not see the caches of other members.
-    pub(crate) fn result_cache_key(&self) -> (&str, bool, [u64; 3]) {
+    pub(crate) fn result_cache_key(&self) -> (&str, RouteId, bool, [u64; 3]) {
         let MirrorReader { entries, client_request, .. } = self.reader;
         let purge_count = entries.in_flight.purge_count();
         let is_dry_run = matches!(self.reader.source, StepSource::DryRun(_));
         (
             &self.root,
+            // Routes that differ only in their host may have one key for a page, but list other versions.
+            client_request.route.id(),
             is_dry_run,
             [self.records.generation, purge_count, client_request.route.table_id],
         )
@@ -130,7 +144,7 @@ impl<'a> RecordReader<'a> {
 
     /// The record of a version, if the client may see it.
     pub(crate) async fn version(&self, version: &str) -> Option<&StoredRecord> {
-        let record = *self.records.of_version(&self.root, version).first()?;
+        let record = self.first_of_version(version)?;
         let table = self.table(&record.artifact).await?;
         // Check access with the largest files. A gated model lets all clients read its README, but hides the digests of the other files.
         let tries = if record.reason == RecordReason::Imported { table.largest.len() } else { 1 };
@@ -214,7 +228,7 @@ impl<'a> RecordReader<'a> {
         self.reader.get_stored_or_public(&path, MirrorStep::Name).await
     }
 
-    /// Finds the file that a kept version has at `location`, with its path. Does not check the client's access.
+    /// Finds the file that a kept version has at `location`, with its path. It is for guards, so it also finds those of hidden versions.
     pub(crate) fn kept_file(&self, location: &UpstreamLocation) -> Option<(String, &RecordedFile)> {
         let kept = self.records.for_root(&self.root).filter(|record| record.is_kept);
         Some((self.path_of(location), self.file_at(kept, location)?.1))
@@ -333,11 +347,15 @@ impl<'a> RecordReader<'a> {
     }
 
     pub(crate) fn has_version(&self, version: &str) -> bool {
-        !self.records.of_version(&self.root, version).is_empty()
+        self.first_of_version(version).is_some()
+    }
+
+    fn first_of_version(&self, version: &str) -> Option<&StoredRecord> {
+        self.records.of_version(&self.root, version).into_iter().find(|record| self.shows(record))
     }
 
     fn targets(&self, tag: &str) -> impl Iterator<Item = &TagTarget> {
-        self.records.for_root(&self.root).filter_map(move |record| record.tags.get(tag))
+        self.shown().filter_map(move |record| record.tags.get(tag))
     }
 
     /// Maps each branch and tag of the repository to its newest completely stored version, or to its newest version if none is complete.

@@ -57,7 +57,7 @@ impl<'a> OwnResponder<'a> {
         if records.has_own_version() {
             return Ok(Some(records));
         }
-        if records.all().iter().any(|record| record.artifact.is_own) {
+        if records.has_hidden_version() {
             return Ok(None);
         }
         let route = &self.reader.client_request.route;

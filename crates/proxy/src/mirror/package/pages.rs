@@ -140,13 +140,7 @@ impl PackagePages<'_> {
             let edits = PageEdits { additions, ..self.no_edits(PageMergeMode::Override) };
             Some(PagePlan::new(PagePurpose::WithoutService, Vec::new(), edits))
         };
-        // Routes that differ only in their host may have one key for the page, but list other versions.
-        let key = (
-            ("own", offers_metadata),
-            self.lookup.client_request.route.id(),
-            records.result_cache_key(),
-            self.page_key(),
-        );
+        let key = (("own", offers_metadata), records.result_cache_key(), self.page_key());
         let plans = &self.caches.plans;
         let plan = plans
             .get_or_compute(key, self.lookup.entries.reuse_policy(true), make_plan.boxed())

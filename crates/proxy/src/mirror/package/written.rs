@@ -91,7 +91,7 @@ impl WrittenIndexes<'_> {
             name = ArtifactName { repository: package.clone(), is_beginning: false, ..name };
         }
         let records = RecordReader::load_named(self.lookup.reader(), name).await?;
-        let key = (request.route.id(), records.result_cache_key(), &index);
+        let key = (records.result_cache_key(), &index);
         let reuse_policy = self.lookup.entries.reuse_policy(is_offline);
         let look_up = survey(&records, &index).map(Some).boxed();
         let survey = self.caches.surveys.get_or_compute(key, reuse_policy, look_up).await?;
@@ -222,7 +222,8 @@ async fn write(
     let write = move || {
         let root = route.root().unwrap_or_default();
         let mut listed = Vec::new();
-        for (record_position, record) in all_records.for_root(&root).enumerate() {
+        let shown = all_records.for_root(&root).filter(|record| route.shows(&record.artifact));
+        for (record_position, record) in shown.enumerate() {
             let StoredRecord { artifact, tags, .. } = record;
             if !artifact.files.iter().any(|file| is_open(&route, artifact, file)) {
                 continue;
