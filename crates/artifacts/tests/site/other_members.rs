@@ -10,7 +10,8 @@ use straightway_proxy::{HIDDEN_FAILURE_HEADER, WARM_HEADER};
 use crate::node::routes::NAME_LIFETIME;
 use crate::scenario::{Command, HoldTime, Setup, Target};
 use crate::site::Site;
-use crate::world::catalog::Repository;
+use crate::world::catalog::{Repository, Version};
+use crate::world::time::Task;
 use crate::{ONE_TEST, offline_site};
 
 #[test]
@@ -60,23 +61,49 @@ fn withdrawn_content_from_another_member_is_no_outage_for_warm() {
 #[test]
 fn a_kept_file_is_served_while_its_holders_have_yet_to_apply_a_purge() {
     let _alone = ONE_TEST.lock();
-    for version in [Repository::Package.version(0), Repository::Large.version(0)] {
-        let site = Site::start(offline_site(3)).expect("a cluster");
-        site.import(version);
-        site.timeline.pass(Duration::from_secs(5));
-        site.lose_keys(0, site.keys(0).into_iter().chain(site.slices(0)));
-        site.network.holds_log_at.send_replace([2, 3].into());
-        let purging = site.machines[0].spawn(|node| async move {
-            node.purge(Purge::Key("http://other/file".to_owned())).await.is_ok()
-        });
-        site.timeline.pass(Duration::from_millis(100));
-        let pulling = site.machines[0].spawn(|node| async move {
-            let file = version.files().iter().max_by_key(|it| it.bytes.len()).expect("a file");
-            node.download(version.repository, &file.path, None).await.map(|it| it == file.bytes)
-        });
+    for repository in [Repository::Package, Repository::Large] {
+        let version = repository.version(0);
+        let (site, purging) = site_with_lagging_holders(version);
+        let pulling = pull_largest_file(&site, version);
         site.timeline.pass(Duration::from_millis(300));
         site.network.holds_log_at.send_replace([].into());
         assert_eq!(site.finish(pulling), Some(Ok(true)), "{version:?}");
         assert_eq!(site.finish(purging), Some(true));
     }
+}
+
+#[test]
+fn a_download_waits_only_briefly_for_holders_that_never_apply_a_purge() {
+    let _alone = ONE_TEST.lock();
+    // The owner of a slice answers for it, as far as that member may serve at all.
+    for (repository, answer) in [(Repository::Package, Err(504)), (Repository::Large, Ok(true))] {
+        let version = repository.version(0);
+        let (site, _purging) = site_with_lagging_holders(version);
+        let mut pulling = pull_largest_file(&site, version);
+        assert!(site.timeline.run_until(Duration::from_secs(6), || pulling.has_ended()));
+        assert_eq!(pulling.output(), Some(answer), "{version:?}");
+    }
+}
+
+/// The first member lacks the bodies of `version`, and has applied a purge that the others have not. Also returns that purge.
+fn site_with_lagging_holders(version: Version) -> (Site, Task<bool>) {
+    let site = Site::start(offline_site(3)).expect("a cluster");
+    site.import(version);
+    site.timeline.pass(Duration::from_secs(5));
+    let is_striped = version.repository == Repository::Large;
+    site.lose_keys(0, if is_striped { site.slices(0) } else { site.keys(0).into_iter().collect() });
+    site.network.holds_log_at.send_replace([2, 3].into());
+    let purging = site.machines[0].spawn(|node| async move {
+        node.purge(Purge::Key("http://other/file".to_owned())).await.is_ok()
+    });
+    site.timeline.pass(Duration::from_millis(100));
+    (site, purging)
+}
+
+/// The task tells whether the first member has sent the right bytes.
+fn pull_largest_file(site: &Site, version: Version) -> Task<Result<bool, u16>> {
+    site.machines[0].spawn(|node| async move {
+        let file = version.files().iter().max_by_key(|it| it.bytes.len()).expect("a file");
+        node.download(version.repository, &file.path, None).await.map(|it| it == file.bytes)
+    })
 }

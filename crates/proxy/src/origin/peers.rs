@@ -399,6 +399,13 @@ impl Peers {
         Duration::from_millis(elapsed_ms) < PURGE_TIMEOUT
     }
 
+    /// The pauses between the requests to a [lagging](MemberLookup::Lagging) member whose copy may be the only one. They take at most 2.5
+    /// seconds. There are none once the last purge has had its time to spread, so a member that stays behind does not slow down each slice.
+    pub(crate) fn catch_up_pauses(&self) -> impl Iterator<Item = Duration> {
+        let pauses = (0..8).map(|round| Duration::from_millis(10 << round));
+        pauses.take_while(|_| self.is_purge_spreading())
+    }
+
     /// Asks the other members whether they may have `key` cached, and if so purges it across the cluster. Without a majority, the purge is
     /// retried in the background, and members revalidate responses before serving them.
     pub(crate) async fn invalidate(&self, key: &str) {
@@ -479,11 +486,6 @@ pub(crate) enum MemberLookup {
     Absent,
     /// It has a response, but may not have applied a purge that this member has. It usually does so a moment later.
     Lagging,
-}
-
-/// The pauses between the requests to a [lagging](MemberLookup::Lagging) member whose copy may be the only one. They take 2.5 seconds.
-pub(crate) fn catch_up_pauses() -> impl Iterator<Item = Duration> {
-    (0..8).map(|round| Duration::from_millis(10 << round))
 }
 
 /// Sends an `only-if-cached` request to a member.

@@ -6,12 +6,12 @@ use futures_util::future::join_all;
 use http::header::{CACHE_CONTROL, VIA};
 use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Body as _;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use super::accounts::Accounts;
 use super::hidden_failures::HiddenFailures;
 use super::membership::Membership;
-use super::peers::{MemberLookup, Peers, catch_up_pauses, fetch_cached_from_member};
+use super::peers::{MemberLookup, Peers, fetch_cached_from_member};
 use super::response::OriginResponse;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -198,12 +198,11 @@ impl OriginService {
             self.find_stored_on_members(request, member_requests, directive.clone()).await
         };
         let mut outcome = ask(members.holders(&request.owner_key(), &request.route.settings)).await;
-        let deadline = Instant::now() + MEMBER_LOOKUP_TIMEOUT;
-        for pause in catch_up_pauses() {
+        for pause in members.catch_up_pauses() {
             match outcome {
                 Err(lagging) if !lagging.is_empty() => {
                     sleep(pause).await;
-                    outcome = timeout_at(deadline, ask(lagging)).await.ok()?;
+                    outcome = ask(lagging).await;
                 }
                 _ => break,
             }

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt as _, Limited};
 use serde::{Deserialize, Serialize};
 use straightway_cache::CacheError;
 use straightway_caching::Stored;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::source::{ONLY_IF_CACHED_ANY_AGE, slice_request_headers};
 use crate::body::delivery::stream::Delivery;
@@ -20,7 +20,7 @@ use crate::cache::service::HttpCache;
 use crate::checksums::SliceChecksum;
 use crate::logged::LoggedResult as _;
 use crate::origin::error::MemberError;
-use crate::origin::peers::{MemberLookup, catch_up_pauses, fetch_cached_from_member};
+use crate::origin::peers::{MemberLookup, fetch_cached_from_member};
 use crate::ranges::range_header;
 use crate::redact::redacted;
 use crate::request::ProxyRequest;
@@ -141,20 +141,12 @@ impl HttpCache {
         others.retain(|(id, _)| is_chosen(Some(*id)));
         let peer_calls = others.into_iter().map(|member| async move {
             let reply = async {
-                let mut pauses = catch_up_pauses();
-                let response = loop {
-                    let outgoing = call.to_member(&call.as_outgoing());
-                    match fetch_cached_from_member(members, client, &member, outgoing).await? {
-                        MemberLookup::Found(it)
-                            if it.headers().contains_key(STRIPE_ROLE_HEADER) =>
-                        {
-                            break it;
-                        }
-                        MemberLookup::Lagging if let Some(pause) = pauses.next() => {
-                            sleep(pause).await;
-                        }
-                        _ => return Ok(None),
-                    }
+                let outgoing = call.to_member(&call.as_outgoing());
+                let response = match fetch_cached_from_member(members, client, &member, outgoing)
+                    .await?
+                {
+                    MemberLookup::Found(it) if it.headers().contains_key(STRIPE_ROLE_HEADER) => it,
+                    _ => return Ok(None),
                 };
                 let body = Limited::new(response.into_body(), MAX_REPLY_BYTES);
                 let bytes = body.collect().await.map_err(OriginError::Broken)?.to_bytes();
