@@ -1,5 +1,5 @@
 //! Picks the file by which `explain` describes an artifact: a lost or missing file if there is one, and otherwise the largest.
-use straightway_artifacts::stored::{Artifact, MissingReason};
+use straightway_artifacts::stored::{Artifact, ArtifactFile, MissingReason};
 use straightway_mirrors::ArtifactName;
 
 use crate::artifacts::lookup::no_match_error;
@@ -36,7 +36,7 @@ pub(super) async fn examine(
         .as_ref()
         .map(|host| format!("http://{}", host.to_string().replace('*', "any")));
     let path =
-        file.map(|file| &file.path).or(artifact.documents.first().map(|document| &document.path));
+        file.map(ArtifactFile::link).or(artifact.documents.first().map(|document| &*document.path));
     let target = format!(
         "{}{}{}",
         host.unwrap_or_default(),

@@ -121,7 +121,7 @@ async fn an_own_wheel_is_described_whatever_its_size() {
 async fn a_wheel_that_an_update_has_replaced_is_listed_and_described() {
     let site = TeamSite::start(&private_mirrors(&service(), ""));
     let metadata = b"Name: acme\nVersion: 1\nSummary: Kernels\n";
-    let kernels = vec![0; 33 << 20];
+    let kernels = straightway_testing::random_bytes(1, 33 << 20);
     let archive = zip_of(&[("kernels", &kernels), ("acme-1.dist-info/METADATA", metadata)]);
     for (file, flags) in [
         (wheel_with("1", ""), "-o base"),

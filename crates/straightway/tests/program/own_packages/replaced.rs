@@ -1,8 +1,11 @@
 //! Backups and updates that have other bytes for a published file.
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::archives::{tarball, wheel};
 use super::imports::save;
@@ -36,6 +39,20 @@ fn export(site: &Site, name: &str, earlier: &[&str]) -> String {
 fn import(site: &Site, words: &[&str]) -> Value {
     let printed = site.run(&[&["import", "--json"], words].concat()).unwrap();
     serde_json::Deserializer::from_str(&printed).into_iter().next().unwrap().unwrap()
+}
+
+/// Returns a site at which an update has replaced the wheel with `build(content)`, and the path of its backup.
+fn site_with_successor(content: &str) -> (Site, String) {
+    let site = Site::start("");
+    publish(&site, build("mistake"));
+    let base = export(&site, "base", &[]);
+    republish(&site, content);
+    let update = export(&site, "update", &[&base]);
+    site.run(&["rm", "pypi:acme-tools"]).unwrap();
+    import(&site, &[&base]);
+    assert_eq!(import(&site, &[&update])["replaced"], json!(["pypi:acme-tools@1.0"]));
+    let backup = export(&site, "backup", &[]);
+    (site, backup)
 }
 
 #[test]
@@ -129,6 +146,57 @@ fn clients_and_commands_find_a_successor_under_its_usual_link() {
     }
     lab.run(&["rm", "pypi:acme-tools", "npm:@acme/ui"]).unwrap();
     assert_eq!(lab.run(&["ls", "--json", "http"]).unwrap(), "[]\n");
+}
+
+#[test]
+fn a_successor_is_counted_explained_and_denied_under_its_usual_link() {
+    let (site, _) = site_with_successor("right");
+    assert_eq!(site.get(WHEEL).status, 200);
+    let rows: Value =
+        serde_json::from_str(&site.run(&["ls", "pypi:acme-tools", "--json"]).unwrap()).unwrap();
+    assert_eq!(rows[0]["pulls"], 1, "{rows}");
+    let explained = site.run(&["explain", "pypi:acme-tools@1.0"]).unwrap();
+    assert!(
+        explained.contains(" hit\n") && !explained.contains("straightway-digest"),
+        "{explained}"
+    );
+
+    site.edit_settings(|it| it.replace("['acme-*']", "['acme-*']\ndeny = ['acme-tools@1.0']"));
+    let digest = HEXLOWER.encode(&Sha256::digest(build("right").1));
+    let stored = format!("{WHEEL}?straightway-digest={digest}");
+    assert_eq!([WHEEL, &stored].map(|path| site.get(path).status), [403; 2]);
+}
+
+#[test]
+fn a_successor_is_served_after_its_route_has_got_credentials() {
+    let (site, _) = site_with_successor("right");
+    // With a version from another route, the file's record has to show that it was imported at this one.
+    let origin = format!("origin = '{}/python/simple/'", site.service.url());
+    site.edit_settings(|it| {
+        format!("{it}\n[[route]]\nmirror = 'pypi'\npath = '/other/'\n{origin}\nown_names = ['acme-tools']\ncredentials_file = 'writer'")
+    });
+    let later = save(&site, wheel("acme-tools", "2.0", "py3-none-any", b""));
+    site.run(&["import", &later, "--route", "/other/"]).unwrap();
+    site.edit_settings(|it| it.replace("['acme-*']", "['acme-*']\ncredentials_file = 'reader'"));
+    assert_eq!(site.get(WHEEL).body, build("right").1);
+    assert!(site.get("/pypi/simple/acme-tools/").text().contains("acme_tools-1.0"));
+}
+
+#[test]
+fn a_backup_repairs_a_lost_successor() {
+    let (site, backup) = site_with_successor("right");
+    let bytes = build("right").1;
+    let path = site.folder.path().join("cache");
+    let cache = fs::File::options().write(true).open(&path).unwrap();
+    for offset in memchr::memmem::find_iter(&fs::read(&path).unwrap(), &bytes) {
+        cache.write_all_at(b"?", offset as u64).unwrap();
+    }
+    site.run(&["verify", "pypi:"]).unwrap_err();
+    assert_eq!(site.get(WHEEL).status, 504);
+
+    assert_eq!(import(&site, &[&backup, "--repair"])["repaired"], json!(["pypi:acme-tools@1.0"]));
+    assert_eq!(site.get(WHEEL).body, bytes);
+    site.run(&["verify", "pypi:"]).unwrap();
 }
 
 #[test]
