@@ -20,7 +20,7 @@ use super::evicted::EvictedVersions;
 use super::labels::settle_labels;
 use super::own::{self, ImportRights};
 use super::records::{LedgerAdditions, normalize_name, paths_of};
-use super::replacement::{Replacement, place_files};
+use super::replacement::{Replacement, place_files, successors_in};
 use crate::bundle::{
     BlobSource, BundleRepair, ImportAccess, ImportReport, ListedBundle, OpenBundle, repository_of,
 };
@@ -233,10 +233,10 @@ impl Importer {
         let mut bundle = Box::pin(opening).await?;
         bundle.report.conflicting = conflicting;
         if mode == ImportMode::Artifacts {
+            self.reconcile(&mut bundle)?;
             let features =
                 bundle.artifacts.iter().map(|(_, record)| ReleaseFeature::of_record(record));
             self.ledger.require(features.max().flatten()).await?;
-            self.reconcile(&mut bundle)?;
             let new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
             if let Some(key) = new_keys.iter().find(|key| bundle.replaced_keys().contains(*key)) {
                 return Err(KeepError::Conflict(format!(
@@ -249,8 +249,18 @@ impl Importer {
     }
 
     fn reconcile(&self, bundle: &mut OpenBundle<'_>) -> Result<Replacement, KeepError> {
-        let replacement =
-            own::reconcile(&self.ledger.read(), &mut bundle.artifacts, &bundle.superseded)?;
+        let OpenBundle { artifacts, superseded, .. } = bundle;
+        let ledger = self.ledger.read();
+        // It is too late to skip a version that another command has given other bytes since the bundle was read.
+        if let Some(name) = own::skip_conflicting(&ledger, artifacts, superseded).pop_first() {
+            return Err(TransferError::Overtaken(name).into());
+        }
+        let planned = successors_in(artifacts);
+        let replacement = own::reconcile(&ledger, artifacts, superseded)?;
+        // The writes, the lease and the turn are for the planned keys.
+        if let Some((name, _)) = planned.symmetric_difference(&successors_in(artifacts)).next() {
+            return Err(TransferError::Overtaken(name.clone()).into());
+        }
         bundle.report.replaced.clone_from(&replacement.versions);
         Ok(replacement)
     }
@@ -362,13 +372,6 @@ impl Importer {
         let keep = request.keep.filter(|_| !lacks_room);
         let new_keys = own::unpublished_keys(&self.ledger.read(), &bundle.artifacts);
         own::await_turn(&self.ledger, lease.id, &new_keys).await?;
-        // It is too late to skip a version that another command has just given other bytes.
-        let OpenBundle { artifacts, superseded, .. } = &mut bundle;
-        if let Some(name) =
-            own::skip_conflicting(&self.ledger.read(), artifacts, superseded).pop_first()
-        {
-            return Err(TransferError::Overtaken(name).into());
-        }
         let replacement = self.reconcile(&mut bundle)?;
         if keep.is_none() || kept == KeptPart::Own {
             bundle

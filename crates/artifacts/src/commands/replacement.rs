@@ -71,6 +71,16 @@ pub(super) fn place_files(ledger: &Ledger, artifacts: &mut [RecordWithMirror]) -
     replacement
 }
 
+/// The names of the version and the file of each successor among `artifacts`.
+pub(super) fn successors_in(artifacts: &[RecordWithMirror]) -> BTreeSet<(String, String)> {
+    let mut names = BTreeSet::new();
+    for (_, record) in artifacts {
+        let successors = record.files.iter().filter(|file| file.replacements.is_some());
+        names.extend(successors.map(|file| (record.name(), file.name.clone())));
+    }
+    names
+}
+
 /// If `path` at the node is the link of a successor, returns the path under which that is stored.
 pub(super) fn successor_at(
     ledger: &Ledger,

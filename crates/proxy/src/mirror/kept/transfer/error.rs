@@ -67,9 +67,7 @@ pub enum TransferError {
     )]
     NoEarlierFiles(String),
     /// While the import ran, another command has recorded other bytes for the version with this name.
-    #[error(
-        "another command has kept or imported other bytes for {0} meanwhile; to replace them, import again"
-    )]
+    #[error("another command has changed the files of {0} meanwhile; import again")]
     Overtaken(String),
     /// A file cannot be exported, because it is not stored or cannot be read.
     #[error("{0:?} is not stored or cannot be read; warm it, or export the rest with --partial")]
