@@ -104,6 +104,67 @@ fn an_update_without_room_for_both_builds_replaces_nothing() {
 }
 
 #[test]
+fn an_update_replaces_nothing_beside_a_member_that_would_not_find_the_new_bytes() {
+    let forth = Step::Run(0, update(TARBALL, Build::First, Build::Second));
+    let steps = [
+        RESERVE,
+        publish(0, TARBALL, Build::First),
+        Step::PlayOlderRelease(true),
+        publish(0, TARBALL, Build::Second),
+        forth,
+        Step::PlayOlderRelease(false),
+        forth,
+    ];
+    assert_eq!(
+        passes(2, &steps),
+        [Answer::Done, Answer::OtherBytes, Answer::NeedsUpgrade, Answer::Done]
+    );
+}
+
+#[test]
+fn a_member_serves_own_files_while_the_others_lag_behind_a_command() {
+    let mut steps = vec![RESERVE, publish(0, WHEEL, Build::First)];
+    for pick in 0..4 {
+        steps.push(Step::Interrupt(pick, Action::Slip(WHEEL, Slip::PurgeKey), 1, Trouble::Lag));
+    }
+    passes(4, &steps);
+}
+
+#[test]
+fn a_removal_takes_what_an_interrupted_update_has_left() {
+    let forth = update(WHEEL, Build::First, Build::Second);
+    let mut steps = vec![RESERVE];
+    for events in (1..30).step_by(rounds(3, 1)) {
+        steps.extend([
+            publish(0, WHEEL, Build::First),
+            Step::Interrupt(0, forth, events, Trouble::Kill(0)),
+            Step::Run(0, Action::Remove(WHEEL)),
+            Step::ExpectNoSuccessor,
+        ]);
+    }
+    passes(1, &steps);
+}
+
+#[test]
+fn an_update_stores_nothing_under_keys_that_it_has_not_leased() {
+    let forth = update(TARBALL, Build::First, Build::Second);
+    let remove = Action::Remove(TARBALL);
+    let mut steps = vec![RESERVE];
+    for events in 1..8 {
+        steps.extend([
+            publish(0, TARBALL, Build::First),
+            Step::Interrupt(0, forth, events, Trouble::Run(1, remove)),
+            Step::Run(0, remove),
+            Step::ExpectNoSuccessor,
+        ]);
+    }
+    let answers = passes(2, &steps);
+    let is_overtaken =
+        |answer: &Answer| matches!(answer, Answer::Failed(text) if text.contains("import again"));
+    assert!(answers.iter().any(is_overtaken), "{answers:?}");
+}
+
+#[test]
 fn an_interrupted_update_replaces_all_files_or_none() {
     for (members, trouble) in [(1, Trouble::Kill(0)), (3, Trouble::Leave)] {
         let forth = update(WHEEL, Build::First, Build::Second);

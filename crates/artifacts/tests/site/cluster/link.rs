@@ -55,8 +55,8 @@ pub(crate) struct Network {
     pub(crate) drops_requests: AtomicBool,
     /// Whether a bit flips in each long piece of an HTTP request's body between members.
     pub(crate) damages_uploads: AtomicBool,
-    /// Whether each member tells the others that it knows only the original kinds of record.
-    pub(crate) hides_later_kinds: AtomicBool,
+    /// Whether each member tells the others that it knows only the original kinds of record, and no successors of own files.
+    pub(crate) plays_older_release: AtomicBool,
     /// The kind of each scan of keys that one member has asked of another, and whether it has asked for the pulls too.
     pub(crate) key_scans: Mutex<BTreeSet<(String, bool)>>,
     /// What happens to the next message.
@@ -102,7 +102,7 @@ impl Network {
             holds_work: watch::Sender::new(None),
             drops_requests: AtomicBool::new(false),
             damages_uploads: AtomicBool::new(false),
-            hides_later_kinds: AtomicBool::new(false),
+            plays_older_release: AtomicBool::new(false),
             key_scans: Mutex::default(),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
@@ -259,10 +259,12 @@ impl SimulatedLink {
         });
         let mut answer = answering.await.map_err(|_| UNREACHABLE)?;
         if let Ok(MemberAnswer::LedgerStatus(status)) = &mut answer
-            && self.network.hides_later_kinds.load(Ordering::Relaxed)
+            && self.network.plays_older_release.load(Ordering::Relaxed)
         {
             let mut fields = serde_json::json!(status);
-            fields.as_object_mut().expect("an object").remove("record_kinds");
+            for field in ["record_kinds", "has_successors"] {
+                fields.as_object_mut().expect("an object").remove(field);
+            }
             *status = serde_json::from_value(fields).expect("a status");
         }
         if matches!(answer, Ok(MemberAnswer::Holdings(_))) {

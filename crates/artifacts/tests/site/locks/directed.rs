@@ -274,7 +274,7 @@ fn versions_are_kept_only_once_all_members_can_read_their_records() {
         prepare_bundles(kind);
         let mut run = Run::start(kind, connected_site(3));
         let steps = [Step::Import(0, imported), Step::Keep(1, locked)];
-        run.site.network.hides_later_kinds.store(true, Ordering::Relaxed);
+        run.site.network.plays_older_release.store(true, Ordering::Relaxed);
         // A list of GitHub's addresses is kept by its paths instead.
         let refused = if kind == LockKind::GitHub { &steps[..1] } else { &steps };
         for step in refused {
@@ -285,7 +285,7 @@ fn versions_are_kept_only_once_all_members_can_read_their_records() {
             assert!(run.site.keys(index).iter().all(|key| !key.contains("1.10")));
             assert_eq!(run.kept_names(index).expect("a list"), [""; 0]);
         }
-        run.site.network.hides_later_kinds.store(false, Ordering::Relaxed);
+        run.site.network.plays_older_release.store(false, Ordering::Relaxed);
         run.passes(&steps);
     });
 }
@@ -295,11 +295,11 @@ fn addresses_that_were_kept_as_paths_before_an_upgrade_are_released_by_their_lis
     let _alone = ONE_TEST.lock();
     let release = Package(LockKind::GitHub, 0);
     let mut run = Run::start(release.0, connected_site(2));
-    run.site.network.hides_later_kinds.store(true, Ordering::Relaxed);
+    run.site.network.plays_older_release.store(true, Ordering::Relaxed);
     run.take(Step::Keep(0, release)).expect("a keep");
     let paths = release.files().into_iter().map(|(path, _)| release.0.root() + &path);
     assert_eq!(BTreeSet::from_iter(run.kept_names(0).expect("a list")), paths.collect());
-    run.site.network.hides_later_kinds.store(false, Ordering::Relaxed);
+    run.site.network.plays_older_release.store(false, Ordering::Relaxed);
     run.passes(&[Step::Release(1, release)]);
 }
 

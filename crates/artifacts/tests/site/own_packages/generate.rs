@@ -102,10 +102,11 @@ impl Generator {
     }
 
     fn trouble(&mut self) -> Trouble {
-        match self.random.below(8) {
+        match self.random.below(9) {
             0 => Trouble::Leave,
             1..3 => Trouble::Kill(self.pick()),
             3 => Trouble::Lose(self.random.one_of(&[Fate::Lost, Fate::AnswerLost])),
+            4 => Trouble::Lag,
             _ => Trouble::Run(self.pick(), self.action()),
         }
     }

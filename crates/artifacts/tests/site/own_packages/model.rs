@@ -64,6 +64,7 @@ pub(super) enum Answer {
     /// The file is published with other bytes.
     OtherBytes,
     NoRoom,
+    NeedsUpgrade,
     /// The open route has shown an own build.
     Leaked,
     /// It has failed, or its end is unknown.
@@ -129,7 +130,9 @@ fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
     match answer {
         Answer::Done => effects,
         Answer::OtherBytes if !effects.is_empty() => Vec::new(),
-        Answer::OtherBytes | Answer::NoRoom | Answer::Leaked => vec![state.clone()],
+        Answer::OtherBytes | Answer::NoRoom | Answer::NeedsUpgrade | Answer::Leaked => {
+            vec![state.clone()]
+        }
         Answer::Failed(_) => [effects, vec![state.clone()]].concat(),
     }
 }

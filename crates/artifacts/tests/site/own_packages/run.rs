@@ -31,6 +31,8 @@ use crate::world::time::Task;
 
 /// After this many downloads through a member, it has a copy.
 const HOT_DOWNLOADS: usize = 3;
+/// Less than a member waits for a holder that lags.
+const LAG: Duration = Duration::from_millis(400);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Step {
@@ -44,6 +46,8 @@ pub(super) enum Step {
     Unreserve(Activation),
     /// From now on, each check also tries the [ways of a leak](leaks).
     AddOpenRoutes,
+    /// Whether the members tell each other that their release lacks the later features.
+    PlayOlderRelease(bool),
     Run(Pick, Action),
     /// Something happens to a command after a number of [events](crate::cluster::breakpoint), or after its end.
     Interrupt(Pick, Action, u32, Trouble),
@@ -55,6 +59,8 @@ pub(super) enum Step {
     /// Leases take all the room for keeps.
     Fill,
     Flood,
+    /// No cache has the bytes of an update any more.
+    ExpectNoSuccessor,
     /// A new node that reserves no name imports the bundle of an `export --kept`, without `--keep`.
     TryBackup(Pick),
 }
@@ -64,6 +70,8 @@ pub(super) enum Trouble {
     Leave,
     Kill(Pick),
     Lose(Fate),
+    /// The other members apply nothing for a moment, during which clients ask the member that runs the command.
+    Lag,
     Run(Pick, Action),
 }
 
@@ -140,6 +148,9 @@ impl Run {
                 self.site.edits.insert(Setting::OpenRoutes);
                 self.site.activate(Activation::Reload)?;
             }
+            Step::PlayOlderRelease(is_older) => {
+                network.plays_older_release.store(is_older, Ordering::Relaxed);
+            }
             Step::Run(pick, action) => self.run_command(pick, action)?,
             Step::Interrupt(pick, action, events, trouble) => {
                 self.interrupt(pick, action, events, trouble)?;
@@ -157,6 +168,11 @@ impl Run {
             }
             Step::Fill => self.fill(),
             Step::Flood => self.site.flood(),
+            Step::ExpectNoSuccessor => {
+                let keys = (0..self.site.machines.len()).flat_map(|index| self.site.keys(index));
+                let left: Vec<_> = keys.filter(|key| key.contains("straightway-digest")).collect();
+                Invariant::Sound.demand(left.is_empty(), format_args!("{left:?} is left"))?;
+            }
             Step::TryBackup(pick) => self.try_backup(pick)?,
         }
         network.is_slow.store(false, Ordering::Relaxed);
@@ -239,6 +255,9 @@ impl Run {
         self.end(vec![running])?;
         let is_unexpected = match self.answers.last() {
             Some(Answer::NoRoom) => !self.is_full,
+            Some(Answer::NeedsUpgrade) => {
+                !self.site.network.plays_older_release.load(Ordering::Relaxed)
+            }
             Some(Answer::Failed(_)) => match action {
                 Action::Publish(..) | Action::Deliver(_) => !self.may_be_leased,
                 Action::Untag => self.states.iter().all(|it| !it.tagged.is_empty()),
@@ -278,6 +297,7 @@ impl Run {
                 self.may_be_leased = !self.site.absent().is_empty();
             }
             Trouble::Lose(fate) => *network.next_fate.lock() = fate,
+            Trouble::Lag => self.pull_beside_lagging_members(pick, action)?,
             Trouble::Run(pick, action) => {
                 let (_, task) = second.insert(self.begin(pick, action, false));
                 self.site.timeline.run_until(OVERTAKING_LIMIT, || task.has_ended());
@@ -285,6 +305,26 @@ impl Run {
         }
         network.breakpoint.release();
         self.end([first].into_iter().chain(second).collect())
+    }
+
+    fn pull_beside_lagging_members(&self, pick: Pick, action: Action) -> Result<(), Violation> {
+        let Site { network, machines, timeline, .. } = &self.site;
+        let machine = &machines[self.site.pick_present(pick)];
+        let others = machines.iter().filter(|other| other.number != machine.number);
+        let ids = others.filter_map(|other| Some(other.cluster.as_ref()?.id));
+        network.holds_log_at.send_replace(ids.collect());
+        network.breakpoint.release();
+        timeline.pass(LAG / 4);
+        let pulling = machine.spawn(|node| view_of(node, self.kinds.clone()));
+        timeline.pass(LAG);
+        network.holds_log_at.send_replace(BTreeSet::new());
+        let view = self.site.finish(pulling);
+        // A download fails if its file is deleted between the lookup of its record and that of its bytes.
+        let deletes = matches!(action, Action::Remove(_) | Action::Prune(_) | Action::Deliver(_));
+        Invariant::OwnVersionsStay.demand(
+            view.as_ref().is_some_and(|view| deletes || view.errors.is_empty()),
+            format_args!("clients get {view:?} while other members lag"),
+        )
     }
 
     fn begin(&mut self, pick: Pick, action: Action, is_watched: bool) -> (Action, Task<Answer>) {
@@ -480,6 +520,9 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
     match error.downcast_ref() {
         Some(KeepError::NoSpace(_)) => Answer::NoRoom,
         Some(KeepError::Conflict(text)) if text.contains("other bytes") => Answer::OtherBytes,
+        Some(KeepError::Conflict(text)) if text.contains("upgrade the others") => {
+            Answer::NeedsUpgrade
+        }
         _ => Answer::Failed(error.to_string()),
     }
 }
