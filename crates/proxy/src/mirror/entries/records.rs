@@ -234,6 +234,11 @@ impl<'a> RecordReader<'a> {
         Some((self.path_of(location), self.file_at(kept, location)?.1))
     }
 
+    /// The record of `version` if that is kept. Like [`Self::kept_file`], it also finds a hidden one.
+    pub(crate) fn kept_version(&self, version: &str) -> Option<&StoredRecord> {
+        self.records.of_version(&self.root, version).into_iter().find(|record| record.is_kept)
+    }
+
     /// Finds the file that one of `versions` has at `location`.
     pub(crate) fn file_at<'r>(
         &self,

@@ -205,10 +205,7 @@ impl KeptGuard<'_> {
         let stated_commit = HubRequest::commit_of(headers)?;
         let commit = hub_request.commit().unwrap_or(stated_commit);
         let records = self.reader.records(&hub_request.repository).await?;
-        let record = records
-            .all()
-            .into_iter()
-            .find(|record| record.is_kept && record.artifact.version == commit)?;
+        let record = records.kept_version(commit)?;
         let table = records.table(&record.artifact).await?;
         let row = table.files.file(&percent_decode_str(name).decode_utf8_lossy())?;
         let file = record.artifact.files.get(row.source).filter(|file| !file.is_omitted)?;
