@@ -22,7 +22,9 @@ use super::step_source::StepSource;
 use super::table_cache::RecordTable;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
-use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
+use crate::request::mirrored::{
+    DIGEST_HEADER, LENGTH_HEADER, MirrorStep, OWN_HEADER, parse_header,
+};
 use crate::route::{RouteId, spelling};
 
 /// The table of a record with more files is made on another thread, because it would delay this thread's clients.
@@ -219,13 +221,21 @@ impl<'a> RecordReader<'a> {
     }
 
     async fn readable_head(&self, path: &str) -> Option<ProxyResponse> {
-        let path = self.locate(path)?;
+        let stored = self.stored_head(&self.locate(path)?).await?;
+        // The cache may be ahead of these records, and have what a stricter mirror has published since.
+        let is_hidden = stored.head.headers().contains_key(OWN_HEADER)
+            && !self.reader.client_request.route.neighbours.stricter.is_empty()
+            && !self.has_own_version();
+        (!is_hidden).then_some(stored)
+    }
+
+    async fn stored_head(&self, path: &NodePath) -> Option<ProxyResponse> {
         if path.located.resource.form == StorageForm::File
-            && let Some(file) = self.public_file(&path, Method::HEAD, HeaderMap::new()).await
+            && let Some(file) = self.public_file(path, Method::HEAD, HeaderMap::new()).await
         {
             return Some(file);
         }
-        self.reader.get_stored_or_public(&path, MirrorStep::Name).await
+        self.reader.get_stored_or_public(path, MirrorStep::Name).await
     }
 
     /// Finds the file that a kept version has at `location`, with its path. It is for guards, so it also finds those of hidden versions.

@@ -1,10 +1,13 @@
 //! A route does not serve the own versions of a mirror with the same origin and fewer readers.
-use std::fs;
+use std::sync::{Arc, Barrier, Once};
+use std::{fs, thread};
 
 use straightway_testing::http::Client;
 
 use super::archives::{tarball, wheel};
 use super::site::{Site, TOKENS};
+use crate::origins::{Origin, Reply};
+use crate::own_names::built_image;
 use crate::support::pattern;
 
 const TARBALL: &str = "@acme/ui/-/ui-1.0.0.tgz";
@@ -132,4 +135,45 @@ fn an_open_route_at_the_former_path_of_a_private_one_serves_none_of_its_names() 
         let reader = [("authorization", "Bearer reader")];
         assert_eq!(status(&site, "GET", &format!("/team/{path}"), &reader), 200);
     }
+}
+
+#[test]
+fn a_request_that_outlasts_a_first_publication_gets_no_own_tag() {
+    let gate = Arc::new(Barrier::new(2));
+    let service = Origin::answering({
+        let (gate, first) = (gate.clone(), Once::new());
+        move |asked| {
+            if asked.target.ends_with("/tags/list") {
+                // It holds the request from before the import until after it.
+                first.call_once(|| {
+                    gate.wait();
+                    gate.wait();
+                });
+            }
+            Reply::status(503)
+        }
+    });
+    let site = Site::in_front_of(service, TOKENS);
+    let route = format!("[[route]]\nmirror = 'docker'\norigin = '{}'", site.service.url());
+    site.edit_settings(|_| {
+        format!(
+            "{TOKENS}{route}\nhost = 'open.example'
+            {route}\nhost = '127.0.0.1'\nallow_clients = ['127.0.0.1']\nown_names = ['org/acme']"
+        )
+    });
+    let list = |host: &str| {
+        let url = format!("http://{host}/v2/org/acme/tags/list");
+        Client::connect(site.node.data).unwrap().get(&url).unwrap()
+    };
+    fs::write(site.folder.path().join("image.tar"), built_image().1).unwrap();
+    let answer = thread::scope(|scope| {
+        let listing = scope.spawn(|| list("open.example"));
+        gate.wait();
+        let published = site.run(&["import", "image.tar"]);
+        gate.wait();
+        published.unwrap();
+        listing.join().unwrap()
+    });
+    assert!(list("127.0.0.1").text().contains("latest"));
+    assert!(!answer.text().contains("latest"), "{}", answer.text());
 }
