@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use straightway_cache::Purge;
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
-use straightway_mirrors::record::StoredRecord;
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Family, Preset, is_commit};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
@@ -303,6 +303,7 @@ impl RemovalPlanner<'_> {
         }
         let mut removed_keys: HashSet<_> =
             to_remove.iter().flat_map(|artifact| &artifact.keys).collect();
+        removed_keys.extend(successor_keys(repository, &to_remove));
         let mut absent_keys: BTreeMap<_, _> = to_remove
             .iter()
             .flat_map(|artifact| &artifact.absent_keys)
@@ -579,4 +580,16 @@ fn tag_key_classifier(
         let is_file = repository.preset.subject(&key.place())?.file.is_some();
         Some((key.key.clone(), is_spared && (!is_file || retained_bodies.contains(key.url()))))
     }
+}
+
+/// The keys under which updates have stored files of `versions`. No record names those of an interrupted update.
+fn successor_keys<'a>(repository: &'a StoredRepository, versions: &[Artifact]) -> Vec<&'a String> {
+    let revisions: HashSet<_> = versions.iter().filter_map(|it| it.revision.as_ref()).collect();
+    let successors =
+        repository.keys.iter().filter(|key| ArtifactRecord::link_at(key.url()) != key.url());
+    let is_wanted = |key: &&StoredKey| {
+        let version = repository.preset.subject(&key.place()).and_then(|subject| subject.version);
+        version.is_some_and(|version| revisions.contains(&version))
+    };
+    successors.filter(is_wanted).map(|key| &key.key).collect()
 }

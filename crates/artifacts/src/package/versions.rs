@@ -79,7 +79,7 @@ pub(crate) async fn list_versions(
         // The service's files and pages of that version may be cached from before, and must not pass for a part of the own one.
         let own_record = own_records.get(&version);
         if let Some(record) = own_record {
-            artifact.keys.extend(retain_recorded(&mut files, record));
+            retain_recorded(&mut files, record);
             if files.is_empty() {
                 continue;
             }
@@ -122,28 +122,17 @@ pub(crate) async fn list_versions(
 }
 
 /// Leaves only the keys under which `record` has its files. An interrupted update leaves other bytes under a path that differs only in its
-/// query. Returns their keys, which go when the version is removed.
-fn retain_recorded(
-    files: &mut BTreeMap<(String, String), FoundKeys<'_>>,
-    record: &ArtifactRecord,
-) -> Vec<String> {
+/// query.
+fn retain_recorded(files: &mut BTreeMap<(String, String), FoundKeys<'_>>, record: &ArtifactRecord) {
     let paths: HashSet<_> = record
         .files
         .iter()
         .map(|file| spelling::path(&record.path_of(file)).into_owned())
         .collect();
-    let mut left_over = Vec::new();
     for keys in files.values_mut() {
-        let others =
-            keys.extract_if(.., |(key, _)| !paths.contains(&*spelling::path(key.target())));
-        for (key, _) in others {
-            if ArtifactRecord::link_at(key.target()) != key.target() {
-                left_over.push(key.key.clone());
-            }
-        }
+        keys.retain(|(key, _)| paths.contains(&*spelling::path(key.target())));
     }
     files.retain(|_, keys| !keys.is_empty());
-    left_over
 }
 
 /// Returns the answers for the repository's page among `responses`, the latest first.
