@@ -141,7 +141,8 @@ fn an_open_route_at_the_former_path_of_a_private_one_serves_none_of_its_names() 
 fn a_request_that_outlasts_a_first_publication_gets_no_own_tag() {
     let gate = Arc::new(Barrier::new(2));
     let service = Origin::answering({
-        let (gate, first) = (gate.clone(), Once::new());
+        let gate = gate.clone();
+        let first = Once::new();
         move |asked| {
             if asked.target.ends_with("/tags/list") {
                 // It holds the request from before the import until after it.
