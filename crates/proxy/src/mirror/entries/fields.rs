@@ -14,7 +14,7 @@ use straightway_mirrors::{Digest, FreshnessClass, Preset, Resource, StorageForm}
 use super::keys::select_headers;
 use crate::cache::response::CACHE_NAME;
 use crate::request::looks_signed;
-use crate::request::mirrored::{MirrorRequest, MirrorStep, parse_header, set_header};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, OWN_HEADER, parse_header, set_header};
 use crate::route::{LocatedResource, Route};
 use crate::upstream::{FollowedResponse, IMMUTABLE_LIFETIME, StatusClass, advisory_headers};
 
@@ -307,4 +307,10 @@ pub(crate) fn is_pnpm(headers: &HeaderMap) -> bool {
     headers
         .get(http::header::USER_AGENT)
         .is_some_and(|agent| agent.as_bytes().starts_with(PNPM_AGENT))
+}
+
+/// Whether an entry with these `headers` may be an own file of a mirror that is stricter than `route`. The records may not have it, because
+/// its publication has failed, or has ended since they were read.
+pub(crate) fn may_be_of_stricter_mirror(route: &Route, headers: &HeaderMap) -> bool {
+    !route.neighbours.stricter.is_empty() && headers.contains_key(OWN_HEADER)
 }

@@ -17,14 +17,13 @@ use straightway_mirrors::{
     ArtifactName, Digest, Family, HubRepository, RequestedArtifact, StorageForm, UpstreamLocation,
 };
 
+use super::fields::may_be_of_stricter_mirror;
 use super::reader::{MirrorReader, NodePath};
 use super::step_source::StepSource;
 use super::table_cache::RecordTable;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
-use crate::request::mirrored::{
-    DIGEST_HEADER, LENGTH_HEADER, MirrorStep, OWN_HEADER, parse_header,
-};
+use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
 use crate::route::{RouteId, spelling};
 
 /// The table of a record with more files is made on another thread, because it would delay this thread's clients.
@@ -222,10 +221,9 @@ impl<'a> RecordReader<'a> {
 
     async fn readable_head(&self, path: &str) -> Option<ProxyResponse> {
         let stored = self.stored_head(&self.locate(path)?).await?;
-        // The cache may be ahead of these records, and have what a stricter mirror has published since.
-        let is_hidden = stored.head.headers().contains_key(OWN_HEADER)
-            && !self.reader.client_request.route.neighbours.stricter.is_empty()
-            && !self.has_own_version();
+        let is_hidden =
+            may_be_of_stricter_mirror(&self.reader.client_request.route, stored.head.headers())
+                && !self.has_own_version();
         (!is_hidden).then_some(stored)
     }
 

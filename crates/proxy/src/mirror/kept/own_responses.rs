@@ -8,6 +8,7 @@ use straightway_mirrors::{Preset, UpstreamLocation};
 
 use super::own_names::OwnNames;
 use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::mirror::entries::fields::may_be_of_stricter_mirror;
 use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader};
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::pulls::{Pull, PullTable};
@@ -15,7 +16,6 @@ use crate::mirror::responses::{ResponseDependencies, as_client, finish, local_re
 use crate::reason::Reason;
 use crate::records::Ownership;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::OWN_HEADER;
 use crate::route::{MirrorRouting, spelling};
 use crate::upstream::OriginError;
 
@@ -139,16 +139,13 @@ impl<'a> OwnResponder<'a> {
     }
 }
 
-/// Returns a 404 if a request for a name of the service has found an own file that a stricter mirror may have stored. A publication that
-/// has failed leaves its files in the cache.
+/// Returns a 404 if a request for a name of the service has found an own file that a stricter mirror may have stored.
 pub(crate) fn hide_unpublished(
     request: &ProxyRequest,
     preset: &dyn Preset,
     found: &MirrorResult,
 ) -> Option<ProxyResponse> {
-    if request.route.neighbours.stricter.is_empty()
-        || !found.as_ref().ok()?.head.headers().contains_key(OWN_HEADER)
-    {
+    if !may_be_of_stricter_mirror(&request.route, found.as_ref().ok()?.head.headers()) {
         return None;
     }
     let mut absence = preset.absence(as_client(request, "").path, NOT_FOUND_MESSAGE);

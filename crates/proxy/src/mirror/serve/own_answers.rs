@@ -7,7 +7,7 @@ use straightway_mirrors::push::error_document;
 use straightway_mirrors::{ArtifactName, Family};
 
 use super::service::MirrorService;
-use crate::ProxyResponse;
+use crate::mirror::entries::fields::may_be_of_stricter_mirror;
 use crate::mirror::entries::{MirrorReader, MirrorResult, RecordReader, StepSource};
 use crate::mirror::hub::{OwnModel, read_query, requested_path};
 use crate::mirror::image::{RecordedImage, answer_unlisted};
@@ -17,7 +17,7 @@ use crate::mirror::package::{PackagePages, RecordedPackage};
 use crate::mirror::responses::{ResponseDependencies, answer_without_origin, local_response};
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, OWN_HEADER};
+use crate::request::mirrored::MirrorStep;
 use crate::route::MirrorRouting;
 use crate::upstream::{OriginError, RequestBody};
 
@@ -125,16 +125,10 @@ impl MirrorService {
             let answer = self.answer_own_name(client_request, None, StepSource::Cache).await;
             return answer.is_ok_and(|response| response.head.status().is_success());
         }
-        // A failed publication leaves entries of a name that is no own one.
-        let is_hidden = |name: &ProxyResponse| {
-            !client_request.route.neighbours.stricter.is_empty()
-                && name.head.headers().contains_key(OWN_HEADER)
-        };
         client_request.route.refusal(&client_request.original.path_and_query, false).is_none()
-            && reader
-                .get_stored_or_public(&path, MirrorStep::Name)
-                .await
-                .is_some_and(|name| !is_hidden(&name))
+            && reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some_and(|name| {
+                !may_be_of_stricter_mirror(&client_request.route, name.head.headers())
+            })
     }
 }
 
