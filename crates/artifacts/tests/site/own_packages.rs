@@ -307,6 +307,20 @@ fn an_open_route_serves_no_file_of_an_unfinished_publication() {
 }
 
 #[test]
+fn an_open_route_tells_no_length_of_a_killed_publication() {
+    let [_, wheel] = Kind::Wheel.releases();
+    let mut steps = vec![Step::AddOpenRoutes, RESERVE];
+    for events in (1..30).step_by(rounds(3, 1)) {
+        steps.extend([
+            Step::Interrupt(0, Action::Publish(wheel, Build::First), events, Trouble::Kill(0)),
+            Step::Run(0, Action::PullOpenly(wheel)),
+            Step::Run(0, Action::Remove(wheel)),
+        ]);
+    }
+    passes(1, &steps);
+}
+
+#[test]
 fn a_pull_at_an_open_route_lists_no_version_that_is_published_beside_it() {
     for kind in Kind::ALL {
         let [release, _] = kind.releases();
@@ -320,6 +334,21 @@ fn a_pull_at_an_open_route_lists_no_version_that_is_published_beside_it() {
         }
         passes(rounds(2, 4), &steps);
     }
+}
+
+#[test]
+fn an_open_route_without_its_registry_lists_no_tag_that_is_published_meanwhile() {
+    let _alone = ONE_TEST.lock();
+    let [image, _] = Kind::Image.releases();
+    let publication = Trouble::Run(1, Action::Publish(image, Build::First));
+    let mut steps = vec![Step::Use(Medium::File), Step::AddOpenRoutes, RESERVE];
+    for events in 1..6 {
+        steps.extend([
+            Step::Interrupt(0, Action::ListOpenly, events, publication),
+            Step::Run(0, Action::Remove(image)),
+        ]);
+    }
+    run(offline_site(2), &steps).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::ranges::{MultipartFraming, content_range, remove_checksums};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::VERIFIED_HEADER;
+use crate::request::mirrored::{OWN_HEADER, VERIFIED_HEADER};
 use crate::request::stripe::{STRIPE_LAYOUT_HEADER, StripeLayout, StripeRole};
 use crate::shared::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
@@ -36,6 +36,11 @@ struct Responder<'a> {
     result: CacheResult,
     /// The body's slice layout if its slices must be read from several cluster members, or `None` if it is served locally.
     stripes: Option<StripeLayout>,
+}
+
+/// What a 416 keeps of the `stored` headers. It tells the file's length, so a mirror must still know an own file.
+pub(super) fn unsatisfiable_headers(stored: &HeaderMap) -> HeaderMap {
+    stored.get(OWN_HEADER).map(|mark| (OWN_HEADER, mark.clone())).into_iter().collect()
 }
 
 /// Builds the client's response from the cached response in `grant`, applying the request's conditions and ranges.
@@ -66,7 +71,7 @@ pub(crate) async fn respond(
     };
     let mut headers = match answer {
         Answer::NotModified => head.not_modified_headers_at(now),
-        Answer::Unsatisfiable if len.is_some() => HeaderMap::new(),
+        Answer::Unsatisfiable if len.is_some() => unsatisfiable_headers(head.headers()),
         _ => head.headers_at(now),
     };
     grant.personalize(&mut headers, request, result.served == ProxyCacheOutcome::Miss);

@@ -1,7 +1,7 @@
 //! The ways on which something own could reach a stranger: an open route, and an upload that the node passes on.
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, HOST};
+use http::header::{AUTHORIZATION, HOST, RANGE};
 use http::request::Builder;
 use http::{Method, Request};
 use memchr::memmem;
@@ -29,7 +29,25 @@ pub(super) async fn pull_openly(node: &Node, release: Release) -> Vec<String> {
             leaks.push(path);
         }
     }
+    // The stranger has no file at this path.
+    if let Some(path) = release.twin_path()
+        && tells_length(node, release.kind, &path).await
+    {
+        leaks.push(path);
+    }
     leaks
+}
+
+async fn tells_length(node: &Node, kind: Kind, path: &str) -> bool {
+    let request = request_to(kind, path, true).header(RANGE, "bytes=1000000000-1000000001");
+    node.pieces_for(request.body(()).expect("a request").into_parts().0).await == Err(416)
+}
+
+/// Whether the open route lists any tag of the image.
+pub(super) async fn lists_tags_openly(node: &Node) -> bool {
+    let path = format!("/v2/{}/tags/list", Kind::Image.repository());
+    let request = request_to(Kind::Image, &path, true).body(()).expect("a request");
+    node.pieces_for(request.into_parts().0).await.is_ok()
 }
 
 /// Pulls the releases of an own name at the open route, and uploads one there, and also at the private route unless that reserves the

@@ -30,6 +30,8 @@ pub(super) enum Action {
     Slip(Release, Slip),
     /// A client of the open route asks for a release. Until the name has an own version, it gets the stranger's.
     PullOpenly(Release),
+    /// Asks the open route for the tags of the image. The site must never have got any from the stranger.
+    ListOpenly,
 }
 
 /// A command that would take any other kept version.
@@ -123,7 +125,11 @@ fn after(state: &Published, action: Action, answer: &Answer) -> Vec<Published> {
             let untagged = kind.releases().into_iter().filter(|it| state.tagged.last() != Some(it));
             untagged.map(without).chain([state.clone()]).collect()
         }
-        Action::Prune(_) | Action::ExportKept | Action::Slip(..) | Action::PullOpenly(_) => {
+        Action::Prune(_)
+        | Action::ExportKept
+        | Action::Slip(..)
+        | Action::PullOpenly(_)
+        | Action::ListOpenly => {
             vec![state.clone()]
         }
     };

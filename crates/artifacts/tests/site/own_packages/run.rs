@@ -268,7 +268,8 @@ impl Run {
                 Action::Prune(_)
                 | Action::ExportKept
                 | Action::Slip(..)
-                | Action::PullOpenly(_) => false,
+                | Action::PullOpenly(_)
+                | Action::ListOpenly => false,
             },
             _ => false,
         };
@@ -511,6 +512,13 @@ async fn perform(node: Arc<Node>, action: Action) -> Answer {
         }
         Action::ExportKept => node.back_up(BTreeSet::new()).await.map(drop),
         Action::Slip(release, slip) => commit_slip(&node, release, slip).await,
+        Action::ListOpenly => {
+            return if leaks::lists_tags_openly(&node).await {
+                Answer::Leaked
+            } else {
+                Answer::Done
+            };
+        }
         Action::PullOpenly(release) => {
             let leaks = leaks::pull_openly(&node, release).await;
             return if leaks.is_empty() { Answer::Done } else { Answer::Leaked };

@@ -17,6 +17,7 @@ use super::resumed::ResumedDownload;
 use super::trickle::{RESERVE_BYTES, with_trickle};
 use super::verified::{PendingResponse, find_verified, with_fallback};
 use crate::body::delivery::stream::Delivery;
+use crate::cache::respond::unsatisfiable_headers;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
@@ -190,6 +191,7 @@ async fn send_whole(download: ResumedDownload) -> Result<ProxyResponse, ProxyErr
     {
         let mut response = ProxyResponse::no_content(request);
         *response.head.status_mut() = StatusCode::RANGE_NOT_SATISFIABLE;
+        response.head.headers_mut().extend(unsatisfiable_headers(whole.head.headers()));
         response.head.headers_mut().insert(CONTENT_RANGE, unsatisfied_range(len));
         response.body = ProxyBody::Unsatisfiable(len);
         return Ok(response);

@@ -1,8 +1,12 @@
 //! A route does not serve the own versions of a mirror with the same origin and fewer readers.
-use std::sync::{Arc, Barrier, Once};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 use std::{fs, thread};
 
-use straightway_testing::http::Client;
+use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+use straightway_testing::http::{Answer, Client};
 
 use super::archives::{tarball, wheel};
 use super::site::{Site, TOKENS};
@@ -12,6 +16,7 @@ use crate::support::pattern;
 
 const TARBALL: &str = "@acme/ui/-/ui-1.0.0.tgz";
 const WHEEL: &str = "packages/acme_tools-1.0-py3-none-any.whl";
+const WAIT_LIMIT: Duration = Duration::from_mins(1);
 const WEIGHTS: &str = "acme/model/resolve/main/weights";
 
 /// Gives the site a private mirror of each kind, with `before` and `after` around them. `URL` stands for the service.
@@ -137,24 +142,53 @@ fn an_open_route_at_the_former_path_of_a_private_one_serves_none_of_its_names() 
     }
 }
 
+/// A service that holds back the answer to its first request.
+struct SlowService {
+    site: Site,
+    arrival: Receiver<()>,
+    release: Sender<()>,
+}
+
+impl SlowService {
+    fn start(reply: impl Fn() -> Reply + Send + Sync + 'static) -> Self {
+        let (arrived, arrival) = channel();
+        let (release, released) = channel();
+        let first = Mutex::new(Some(released));
+        let service = Origin::answering(move |_| {
+            let released = first.lock().take();
+            if let Some(released) = released {
+                arrived.send(()).unwrap();
+                released.recv_timeout(WAIT_LIMIT).unwrap();
+            }
+            reply()
+        });
+        Self { site: Site::in_front_of(service, TOKENS), arrival, release }
+    }
+
+    /// Returns the answer to a request for `url` that is at the service while `publish` runs.
+    fn get_during(
+        &self,
+        url: &str,
+        headers: &[(&str, &str)],
+        publish: impl FnOnce(&Site),
+    ) -> Answer {
+        let address = self.site.node.data;
+        thread::scope(|scope| {
+            let request = scope.spawn(|| {
+                Client::connect(address).unwrap().request("GET", url, headers, None).unwrap()
+            });
+            self.arrival.recv_timeout(WAIT_LIMIT).unwrap();
+            publish(&self.site);
+            self.release.send(()).unwrap();
+            request.join().unwrap()
+        })
+    }
+}
+
 #[test]
 fn a_request_that_outlasts_a_first_publication_gets_no_own_tag() {
-    let gate = Arc::new(Barrier::new(2));
-    let service = Origin::answering({
-        let gate = gate.clone();
-        let first = Once::new();
-        move |asked| {
-            if asked.target.ends_with("/tags/list") {
-                // It holds the request from before the import until after it.
-                first.call_once(|| {
-                    gate.wait();
-                    gate.wait();
-                });
-            }
-            Reply::status(503)
-        }
-    });
-    let site = Site::in_front_of(service, TOKENS);
+    let slow = SlowService::start(|| Reply::status(503));
+    let site = &slow.site;
     let route = format!("[[route]]\nmirror = 'docker'\norigin = '{}'", site.service.url());
     site.edit_settings(|_| {
         format!(
@@ -162,19 +196,48 @@ fn a_request_that_outlasts_a_first_publication_gets_no_own_tag() {
             {route}\nhost = '127.0.0.1'\nallow_clients = ['127.0.0.1']\nown_names = ['org/acme']"
         )
     });
-    let list = |host: &str| {
-        let url = format!("http://{host}/v2/org/acme/tags/list");
-        Client::connect(site.node.data).unwrap().get(&url).unwrap()
-    };
-    fs::write(site.folder.path().join("image.tar"), built_image().1).unwrap();
-    let answer = thread::scope(|scope| {
-        let listing = scope.spawn(|| list("open.example"));
-        gate.wait();
-        let published = site.run(&["import", "image.tar"]);
-        gate.wait();
-        published.unwrap();
-        listing.join().unwrap()
-    });
-    assert!(list("127.0.0.1").text().contains("latest"));
+    let bundle = ("image.tar".to_owned(), built_image().1);
+    let path = "/v2/org/acme/tags/list";
+    let answer = slow
+        .get_during(&format!("http://open.example{path}"), &[], |site| import(site, bundle, &[]));
+    assert!(site.get(&format!("http://127.0.0.1{path}")).text().contains("latest"));
     assert!(!answer.text().contains("latest"), "{}", answer.text());
+}
+
+#[test]
+fn a_late_answer_of_the_hub_replaces_no_file_of_a_hidden_model() {
+    let weights = pattern(1, 1000);
+    let twin = Site::start(TOKENS);
+    configure(&twin, "", "");
+    import_model(&twin, &weights);
+    let commit = twin
+        .get_as("reader", &format!("/huggingface/{WEIGHTS}"))
+        .header("x-repo-commit")
+        .unwrap()
+        .to_owned();
+    let path = format!("/huggingface/{}", WEIGHTS.replace("main", &commit));
+    let slow = SlowService::start(move || {
+        let digest = HEXLOWER.encode(&Sha256::digest("other"));
+        Reply::ok("other")
+            .with(format!("x-repo-commit: {commit}"))
+            .with(format!("etag: \"{digest}\""))
+    });
+    let open =
+        "[[route]]\nmirror = 'huggingface'\npath = '/open/huggingface/'\norigin = 'URL/hub/'";
+    configure(&slow.site, "", open);
+    let answer = slow.get_during(&format!("/open{path}"), &[], |site| import_model(site, &weights));
+    assert_ne!(answer.body, weights);
+    assert_eq!(slow.site.get_as("reader", &path).body, weights);
+}
+
+#[test]
+fn a_range_that_outlasts_a_first_publication_gets_no_length() {
+    let slow = SlowService::start(|| Reply::status(503));
+    let open = "[[route]]\nmirror = 'pypi'\npath = '/open/pypi/'\norigin = 'URL/python/simple/'";
+    configure(&slow.site, "", open);
+    let file = wheel("acme-tools", "1.0", "py3-none-any", b"");
+    let range = [("range", "bytes=1000000-1000001")];
+    let answer =
+        slow.get_during(&format!("/open/pypi/{WHEEL}"), &range, |site| import(site, file, &[]));
+    assert_eq!(answer.header("content-range"), None);
 }
