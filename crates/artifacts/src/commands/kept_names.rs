@@ -7,6 +7,7 @@ use straightway_ledger::{
     self as ledger, Command, HoldSelector, Item, ItemId, Ledger, Removal, TagChanges,
 };
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::ArtifactRecord;
 
 use crate::keep::versions_of;
 use crate::ledger::ledger_purge;
@@ -43,8 +44,10 @@ impl KeptNames {
         let key_purges = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
         let purges: Vec<_> = purges.iter().filter_map(ledger_purge).chain(key_purges).collect();
         let items = state.items_covered_by(purges.iter().cloned());
-        let (spared, taken): (Vec<_>, Vec<_>) =
-            items.iter().partition(|id| state.item(id).is_some_and(Item::is_own));
+        let is_own = |id: &&ItemId| state.item(id).is_some_and(Item::is_own);
+        let (mut spared, taken): (Vec<_>, Vec<_>) = items.iter().partition(is_own);
+        let with_successors = state.items_covered_by(purges.iter().filter_map(successors_of));
+        spared.extend(with_successors.iter().filter(is_own));
         let is_split = purges.iter().any(|purge| state.has_own_file_in(purge));
         let tags = state.tag_changes(&Command::PurgeSparingOwn { purges, tagged_keys: Vec::new() });
         Self { is_split, tags, ..Self::from_items(state, taken, spared) }
@@ -103,6 +106,12 @@ impl KeptNames {
         (self.spared, self.spared_total) = truncate(&self.spared | &other.spared, unnamed);
         self.tags.merge(other.tags);
     }
+}
+
+/// What stands in the place of a purged key if an update has replaced its file. An operator knows that only by its link.
+fn successors_of(purge: &ledger::Purge) -> Option<ledger::Purge> {
+    let ledger::Purge::Key(key) = purge else { return None };
+    Some(ledger::Purge::Prefix(ArtifactRecord::successor_prefix(key).into()))
 }
 
 /// Returns the first of `names`, and the number of all of them with `unnamed` further ones.

@@ -257,9 +257,15 @@ impl ArtifactRecord {
     pub fn path_of(&self, file: &RecordedFile) -> String {
         let link = self.link_of(file);
         match file.replacements {
-            Some(_) => format!("{link}{SUCCESSOR_QUERY}{}", file.digest.hex()),
+            Some(_) => Self::successor_prefix(&link) + &file.digest.hex(),
             None => link,
         }
+    }
+
+    /// The beginning of the paths at which successors of the file at `link` are stored.
+    #[doc(hidden)]
+    pub fn successor_prefix(link: &str) -> String {
+        format!("{link}{SUCCESSOR_QUERY}")
     }
 
     /// The link of the file that is stored at `path`.

@@ -168,6 +168,16 @@ fn a_successor_is_counted_explained_and_denied_under_its_usual_link() {
 }
 
 #[test]
+fn a_purge_of_its_link_says_that_a_successor_stays() {
+    let (site, _) = site_with_successor("right");
+    let printed = site.run(&["purge", WHEEL, "--yes"]).unwrap();
+    assert!(printed.contains("spared 1 own version"), "{printed}");
+    let refusal = site.run(&["rm", WHEEL]).unwrap_err();
+    assert!(refusal.contains("a file of the own version"), "{refusal}");
+    assert_eq!(site.get(WHEEL).body, build("right").1);
+}
+
+#[test]
 fn a_successor_is_served_after_its_route_has_got_credentials() {
     let (site, _) = site_with_successor("right");
     // With a version from another route, the file's record has to show that it was imported at this one.
