@@ -79,9 +79,17 @@ fn a_download_waits_only_briefly_for_holders_that_never_apply_a_purge() {
     for (repository, answer) in [(Repository::Package, Err(504)), (Repository::Large, Ok(true))] {
         let version = repository.version(0);
         let (site, _purging) = site_with_lagging_holders(version);
-        let mut pulling = pull_largest_file(&site, version);
-        assert!(site.timeline.run_until(Duration::from_secs(6), || pulling.has_ended()));
-        assert_eq!(pulling.output(), Some(answer), "{version:?}");
+        // The second download comes when the purge has had its time.
+        for limit_ms in [6000, 500] {
+            let mut pulling = pull_largest_file(&site, version);
+            let limit = Duration::from_millis(limit_ms);
+            assert!(
+                site.timeline.run_until(limit, || pulling.has_ended()),
+                "{version:?} {limit:?}"
+            );
+            assert_eq!(pulling.output(), Some(answer), "{version:?}");
+            site.timeline.pass(Duration::from_secs(1));
+        }
     }
 }
 
