@@ -67,6 +67,8 @@ struct Run {
     holds: BTreeSet<(Package, Option<Package>)>,
     /// The versions that no client has asked the service for since their removal.
     removed: BTreeSet<Package>,
+    /// The Go modules whose `go.mod` a client has asked the service for since their last removal. A denial spares that file.
+    fetched_mods: BTreeSet<Package>,
     withdrawn: BTreeSet<Package>,
 }
 
@@ -145,7 +147,14 @@ impl Run {
         site.activate(Activation::Reload).expect("a reload");
         let withdrawn = BTreeSet::new();
         kind.publish(&site.service, &withdrawn);
-        Self { kind, site, holds: BTreeSet::new(), removed: BTreeSet::new(), withdrawn }
+        Self {
+            kind,
+            site,
+            holds: BTreeSet::new(),
+            removed: BTreeSet::new(),
+            fetched_mods: BTreeSet::new(),
+            withdrawn,
+        }
     }
 
     /// Gives the mirrors credentials, and puts an open route to the same origin before each.
@@ -189,6 +198,7 @@ impl Run {
                     )?;
                     self.holds.retain(|(other, _)| *other != version);
                     self.removed.insert(version);
+                    self.fetched_mods.remove(&version);
                 }
             }
             Step::Prune(pick) => self.prune(pick)?,
@@ -401,7 +411,8 @@ impl Run {
         if !view.served.is_superset(&kept) || is_written && !is_listed {
             return Err(Invariant::KeptIsServed);
         }
-        if !view.partly_served.is_disjoint(&self.removed) {
+        let fetched = &view.only_mod_served & &self.fetched_mods;
+        if !(&view.partly_served - &fetched).is_disjoint(&self.removed) {
             return Err(Invariant::RemovedStaysGone);
         }
         // The service cannot withdraw a version that only an import has brought.

@@ -9,9 +9,9 @@ use crate::scenario::setting::Setting;
 use crate::world::packages::{LockKind, Package};
 
 pub(super) fn deny_for_a_while(run: &mut Run, denied: Package) -> Result<(), Violation> {
-    // The check downloads the version's `go.mod`, which a denial spares.
-    if run.kind == LockKind::Go && !run.site.setup.is_offline {
-        run.removed.remove(&denied);
+    let is_available = !run.site.setup.is_offline && !run.withdrawn.contains(&denied);
+    if run.kind == LockKind::Go && is_available {
+        run.fetched_mods.insert(denied);
     }
     refuse_for_a_while(run, Setting::DenyLocked(denied), &BTreeSet::from([denied]))
 }

@@ -18,6 +18,8 @@ pub(super) struct View {
     pub(super) served: BTreeSet<Package>,
     /// The versions of which it gets any file.
     pub(super) partly_served: BTreeSet<Package>,
+    /// The Go modules of which it gets the `go.mod`, and no other file.
+    pub(super) only_mod_served: BTreeSet<Package>,
     /// Whether the other document that the client needs agrees with the index.
     pub(super) has_companion: bool,
 }
@@ -49,15 +51,27 @@ impl View {
         }
         let highest = listed.keys().next_back().copied();
         let has_companion = has_companion(&node, kind, &index.unwrap_or_default(), highest).await;
-        let mut view =
-            Self { listed, served: wanted.clone(), partly_served: BTreeSet::new(), has_companion };
+        let mut view = Self {
+            listed,
+            served: wanted.clone(),
+            partly_served: BTreeSet::new(),
+            only_mod_served: BTreeSet::new(),
+            has_companion,
+        };
         for package in wanted {
+            let mut served_paths = Vec::new();
             for (path, bytes) in package.files() {
                 match download(&node, kind, &path).await {
-                    Some(body) if body == bytes => view.partly_served.insert(package),
+                    Some(body) if body == bytes => served_paths.push(path),
                     Some(_) => return Err(format!("{path} is wrong").into()),
-                    None => view.served.remove(&package),
-                };
+                    None => drop(view.served.remove(&package)),
+                }
+            }
+            if !served_paths.is_empty() {
+                view.partly_served.insert(package);
+            }
+            if matches!(&served_paths[..], [path] if path.rsplit('.').next() == Some("mod")) {
+                view.only_mod_served.insert(package);
             }
         }
         Ok(view)
