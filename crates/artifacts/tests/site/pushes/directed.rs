@@ -74,6 +74,16 @@ fn retention_takes_old_builds_with_their_platforms_and_attachments() {
 }
 
 #[test]
+fn a_removed_tag_no_longer_makes_its_earlier_builds_newer() {
+    for_each_site(false, |mut run| {
+        run.passes(&[pushed(Build(0), "a"), pushed(Build(2), "b")]);
+        run.passes(&[pushed(Build(0), "c"), pushed(Build(3), "c")]);
+        run.passes(&[Step::Run(Event::Delete(0, Build(3))), Step::Run(Event::Prune(1))]);
+        assert_eq!([0, 2].map(|number| run.model.has(Build(number))), [false, true]);
+    });
+}
+
+#[test]
 fn a_prune_that_is_killed_takes_its_builds_with_their_tags_or_neither() {
     for_each_site(false, |mut run| {
         run.passes(&[pushed(Build(0), "a"), pushed(Build(2), "b")]);

@@ -10,8 +10,10 @@ const KEEP_LAST: usize = 2;
 #[derive(Debug, Clone)]
 pub(super) struct Model {
     has_retention: bool,
-    /// From the oldest to the newest.
-    builds: Vec<u8>,
+    builds: BTreeSet<u8>,
+    /// Each tag that a build has got and that still exists, by the number of that push.
+    taggings: BTreeMap<usize, (&'static str, u8)>,
+    push_count: usize,
     /// Each tag that was ever pushed, with its build.
     tags: BTreeMap<&'static str, Option<u8>>,
     attachments: BTreeSet<Artifact>,
@@ -23,7 +25,9 @@ impl Model {
     pub(super) fn new(has_retention: bool) -> Self {
         Self {
             has_retention,
-            builds: Vec::new(),
+            builds: BTreeSet::new(),
+            taggings: BTreeMap::new(),
+            push_count: 0,
             tags: BTreeMap::new(),
             attachments: BTreeSet::new(),
             newest_signatures: BTreeMap::new(),
@@ -57,8 +61,9 @@ impl Model {
     pub(super) fn add(&mut self, Push { artifact, tag, .. }: Push) {
         match artifact {
             Artifact::Build(number) => {
-                self.builds.retain(|other| *other != number);
-                self.builds.push(number);
+                self.builds.insert(number);
+                self.push_count += 1;
+                self.taggings.insert(self.push_count, (tag, number));
                 self.tags.insert(tag, Some(number));
                 if self.has_retention {
                     self.retain(KEEP_LAST);
@@ -77,20 +82,28 @@ impl Model {
         if let Artifact::Build(number) = artifact
             && self.has(artifact)
         {
-            self.builds.retain(|other| *other != number);
+            self.builds.remove(&number);
             self.attachments.retain(|attachment| attachment.build() != number);
             for target in self.tags.values_mut() {
                 target.take_if(|target| *target == number);
             }
+            self.forget_removed();
         }
     }
 
-    /// Leaves the newest `count` builds, beside the one that `keep_tags` spares.
+    fn forget_removed(&mut self) {
+        self.taggings
+            .retain(|_, (tag, build)| self.tags[tag].is_some() && self.builds.contains(build));
+    }
+
+    /// Leaves the newest `count` builds, beside the one that `keep_tags` spares, and those that are too young to count without a tag.
     pub(super) fn retain(&mut self, count: usize) {
         let release = self.tags.get("v1").copied().flatten();
-        let mut builds = self.builds.clone();
+        let mut seen = BTreeSet::new();
+        let mut builds: Vec<_> = self.taggings.values().rev().map(|(_, number)| *number).collect();
+        builds.retain(|number| seen.insert(*number));
         builds.retain(|number| !self.has_retention || Some(*number) != release);
-        for number in builds.into_iter().rev().skip(count) {
+        for number in builds.into_iter().skip(count) {
             self.remove(Artifact::Build(number));
         }
     }
@@ -120,6 +133,11 @@ impl Model {
                 .filter(|number| is_in_doubt(*number) && self.has(Artifact::Build(*number))));
             target.take_if(|number| is_in_doubt(*number) && !is_pushed && !is_served(tag));
         }
+        // A tag that has outlasted the race has its history too.
+        model
+            .taggings
+            .extend(before.taggings.iter().filter(|(_, (tag, _))| self.tags[tag].is_none()));
+        model.forget_removed();
         model
     }
 
