@@ -1,5 +1,5 @@
 //! The work for a package with many nightly builds, counted in allocations.
-use straightway_testing::CountingAllocator;
+use straightway_testing::{CountingAllocator, allocations_and_bytes};
 
 use crate::node::machine::Machine;
 use crate::site::Site;
@@ -31,9 +31,12 @@ fn a_download_takes_no_work_for_the_other_versions() {
         let allocated_bytes = |number| {
             let path = format!("/npm/acme-ui/-/acme-ui-1.0.{number}.tgz");
             let watch = ALLOCATOR.watch();
-            let download = machine.spawn(|node| async move { node.download_at(&path).await });
-            site.finish(download).expect("an end").expect("a tarball");
-            watch.finish().1
+            // This thread allocates for as long as it waits for those of the node, so more on a busy machine.
+            let (_, waiting_bytes) = allocations_and_bytes(|| {
+                let download = machine.spawn(|node| async move { node.download_at(&path).await });
+                site.finish(download).expect("an end").expect("a tarball");
+            });
+            watch.finish().1 - waiting_bytes
         };
         (0..9).map(allocated_bytes).min().expect("a download")
     });
