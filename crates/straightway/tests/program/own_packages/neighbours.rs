@@ -1,16 +1,18 @@
 //! A route does not serve the own versions of a mirror with the same origin and fewer readers.
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use std::{fs, thread};
 
-use data_encoding::HEXLOWER;
+use data_encoding::{BASE64, HEXLOWER};
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
+use serde_json::json;
+use sha2::{Digest as _, Sha256, Sha512};
 use straightway_testing::http::{Answer, Client};
 
 use super::archives::{tarball, wheel};
 use super::site::{Site, TOKENS};
-use crate::origins::{Origin, Reply};
+use crate::origins::{Asked, Origin, Reply};
 use crate::own_names::built_image;
 use crate::support::pattern;
 
@@ -142,27 +144,28 @@ fn an_open_route_at_the_former_path_of_a_private_one_serves_none_of_its_names() 
     }
 }
 
-/// A service that holds back the answer to its first request.
+/// A service that can hold back an answer.
 struct SlowService {
     site: Site,
     arrival: Receiver<()>,
-    release: Sender<()>,
+    /// What the next request waits for.
+    hold: Arc<Mutex<Option<Receiver<()>>>>,
 }
 
 impl SlowService {
-    fn start(reply: impl Fn() -> Reply + Send + Sync + 'static) -> Self {
+    fn start(reply: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
         let (arrived, arrival) = channel();
-        let (release, released) = channel();
-        let first = Mutex::new(Some(released));
-        let service = Origin::answering(move |_| {
-            let released = first.lock().take();
+        let hold = Arc::new(Mutex::new(None::<Receiver<()>>));
+        let next = hold.clone();
+        let service = Origin::answering(move |asked| {
+            let released = next.lock().take();
             if let Some(released) = released {
                 arrived.send(()).unwrap();
                 released.recv_timeout(WAIT_LIMIT).unwrap();
             }
-            reply()
+            reply(asked)
         });
-        Self { site: Site::in_front_of(service, TOKENS), arrival, release }
+        Self { site: Site::in_front_of(service, TOKENS), arrival, hold }
     }
 
     /// Returns the answer to a request for `url` that is at the service while `publish` runs.
@@ -173,13 +176,15 @@ impl SlowService {
         publish: impl FnOnce(&Site),
     ) -> Answer {
         let address = self.site.node.data;
+        let (release, released) = channel();
+        *self.hold.lock() = Some(released);
         thread::scope(|scope| {
             let request = scope.spawn(|| {
                 Client::connect(address).unwrap().request("GET", url, headers, None).unwrap()
             });
             self.arrival.recv_timeout(WAIT_LIMIT).unwrap();
             publish(&self.site);
-            self.release.send(()).unwrap();
+            release.send(()).unwrap();
             request.join().unwrap()
         })
     }
@@ -187,7 +192,7 @@ impl SlowService {
 
 #[test]
 fn a_request_that_outlasts_a_first_publication_gets_no_own_tag() {
-    let slow = SlowService::start(|| Reply::status(503));
+    let slow = SlowService::start(|_| Reply::status(503));
     let site = &slow.site;
     let route = format!("[[route]]\nmirror = 'docker'\norigin = '{}'", site.service.url());
     site.edit_settings(|_| {
@@ -216,7 +221,7 @@ fn a_late_answer_of_the_hub_replaces_no_file_of_a_hidden_model() {
         .unwrap()
         .to_owned();
     let path = format!("/huggingface/{}", WEIGHTS.replace("main", &commit));
-    let slow = SlowService::start(move || {
+    let slow = SlowService::start(move |_| {
         let digest = HEXLOWER.encode(&Sha256::digest("other"));
         Reply::ok("other")
             .with(format!("x-repo-commit: {commit}"))
@@ -232,12 +237,39 @@ fn a_late_answer_of_the_hub_replaces_no_file_of_a_hidden_model() {
 
 #[test]
 fn a_range_that_outlasts_a_first_publication_gets_no_length() {
-    let slow = SlowService::start(|| Reply::status(503));
+    let slow = SlowService::start(|_| Reply::status(503));
     let open = "[[route]]\nmirror = 'pypi'\npath = '/open/pypi/'\norigin = 'URL/python/simple/'";
     configure(&slow.site, "", open);
     let file = wheel("acme-tools", "1.0", "py3-none-any", b"");
     let range = [("range", "bytes=1000000-1000001")];
     let answer =
         slow.get_during(&format!("/open/pypi/{WHEEL}"), &range, |site| import(site, file, &[]));
+    assert_eq!(answer.header("content-range"), None);
+}
+
+#[test]
+fn a_download_that_resumes_after_wrong_bytes_gets_no_length_of_a_hidden_file() {
+    let slow = SlowService::start(|asked| {
+        if asked.target.ends_with(TARBALL) {
+            return Reply::ok(pattern(1, 1 << 20));
+        }
+        let dist = json!({
+            "tarball": format!("http://{}/node/{TARBALL}", asked.field("host").unwrap()),
+            "integrity": format!("sha512-{}", BASE64.encode(&Sha512::digest("right"))),
+        });
+        let page = json!({ "name": "@acme/ui", "versions": { "1.0.0": { "dist": dist } } });
+        Reply::ok(page.to_string()).with("content-type: application/json")
+    });
+    configure(
+        &slow.site,
+        "",
+        "[[route]]\nmirror = 'npm'\npath = '/open/npm/'\norigin = 'URL/node/'",
+    );
+    let path = format!("/open/npm/{TARBALL}");
+    assert_eq!(slow.site.get("/open/npm/@acme%2fui").status, 200);
+    assert!(slow.site.node.client().get(&path).is_err());
+    let file = tarball("@acme/ui", "1.0.0", b"");
+    let range = format!("bytes={}-", file.1.len());
+    let answer = slow.get_during(&path, &[("range", &range)], |site| import(site, file, &[]));
     assert_eq!(answer.header("content-range"), None);
 }
