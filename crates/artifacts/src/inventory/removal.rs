@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use straightway_cache::Purge;
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
-use straightway_mirrors::{ArtifactName, Family, Preset, is_commit};
+use straightway_mirrors::{ArtifactName, Family, FreshnessClass, Preset, is_commit};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
@@ -128,7 +128,7 @@ impl Inventory<'_> {
 
     /// Plans the removal of all artifacts that match `name`. Also scans the other repositories, because the blobs that they share must
     /// remain. Fully kept repositories need no scan, because the ledger already protects their blobs. With `is_soft`, the plan is for
-    /// marking responses as stale, and frees no blobs.
+    /// marking responses as stale. It then frees no blobs, and includes the indexes that would list a new version.
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -177,8 +177,39 @@ impl Inventory<'_> {
         };
         // A member may stop responding at any point of the scan. Assume that all are reachable, and plan again if one is missing at the
         // end.
-        let plan = plan_with(false)?;
+        let mut plan = plan_with(false)?;
+        if is_soft && !plan.artifacts.is_empty() && name.kind.family().plain_files().is_some() {
+            let indexes = self.shared_index_purges(name)?;
+            plan.objects += indexes.len();
+            plan.names.extend(indexes);
+        }
         if is_soft || self.caches.missing_members().is_empty() { Ok(plan) } else { plan_with(true) }
+    }
+
+    /// The soft purges for the shared indexes in which a new version of `name` would appear: those in its package's folder, or in the whole
+    /// mirror if its kind has no such folders. An index that is named by its hash never changes, so it is left out.
+    fn shared_index_purges(&self, name: &ArtifactName) -> Result<Vec<Purge>, InventoryError> {
+        let kind = name.kind;
+        let scope_of = |repository: &StoredRepository, key: &StoredKey| {
+            (repository.route.root(), kind.package_folder(&key.place()))
+        };
+        let mut scopes = HashSet::new();
+        for repository in self.repositories(name)? {
+            scopes.extend(repository.keys.iter().map(|key| scope_of(&repository, key)));
+        }
+        let mut purges = Vec::new();
+        for mirror in self.repositories(&ArtifactName::shared_indexes(kind))? {
+            for key in &mirror.keys {
+                let resource = kind.classify(&key.place().path, "");
+                if scopes.contains(&scope_of(&mirror, key))
+                    && resource.is_some_and(|it| it.class != FreshnessClass::Immutable)
+                    && ResponseKey::parse(&key.key).is_looked_up_directly()
+                {
+                    purges.push(Purge::Key(key.key.clone()));
+                }
+            }
+        }
+        Ok(purges)
     }
 
     /// Extends `plan` with the versions to prune. `choose` is called with the versions of each repository that matches `names`, and returns

@@ -35,6 +35,11 @@ impl PlainFiles for Maven {
         plan::plan(wanted, documents)
     }
 
+    /// The path does not show whether the metadata is that of an artifact or of a group.
+    fn is_shared_index(&self, path: &str) -> bool {
+        file_name(path) == METADATA
+    }
+
     fn find_rows(
         &self,
         paths: &BTreeSet<String>,

@@ -6,6 +6,8 @@ use serde_json::json;
 use straightway_testing::Node;
 
 use super::{assert_refused, done, folder, run, start};
+use crate::origins::kinds::sha256;
+use crate::origins::site::wait_until_idle;
 use crate::origins::{Origin, Reply};
 
 const PACKAGE: &str = "tool-1.0-0.conda";
@@ -110,5 +112,60 @@ fn an_export_checks_the_hashes_that_no_record_has() {
         keep(&near, dir, &format!("{start}{hash}\n"));
         done(export(&format!("{start}{hash}\n")));
         assert_refused(&export(&format!("{start}0000{}\n", &hash[4..])), "has another hash");
+    }
+}
+
+#[test]
+fn a_soft_purge_of_a_package_refreshes_the_indexes_that_would_list_its_next_version() {
+    let list_by_hash = format!("/dists/a/main/binary-amd64/by-hash/SHA256/{}", sha256(b"{}"));
+    for (name, package, indexes, untouched) in [
+        (
+            "conda:team/tool",
+            "/team/noarch/tool-1.0-0.conda",
+            &[
+                "/team/noarch/repodata.json",
+                "/team/linux-64/current_repodata.json",
+                "/team/noarch/repodata_shards.msgpack.zst",
+            ][..],
+            "/team/noarch/repodata-1.0-0.conda",
+        ),
+        (
+            "apt:tool",
+            "/pool/tool_1.0_all.deb",
+            &["/dists/a/InRelease", "/dists/b/Release", "/dists/c/main/binary-amd64/Packages"],
+            &list_by_hash,
+        ),
+        (
+            "maven:org.acme:tool",
+            "/org/acme/tool/1.0/tool-1.0.jar",
+            &["/org/acme/tool/maven-metadata.xml", "/org/acme/tool/2-SNAPSHOT/maven-metadata.xml"],
+            "/org/acme/other/maven-metadata.xml",
+        ),
+    ] {
+        let (kind, _) = name.split_once(':').unwrap();
+        let dir = folder();
+        let dir = dir.path();
+        let service = Origin::answering(|asked| {
+            if asked.target.contains(".sha1") { Reply::status(404) } else { Reply::ok("{}") }
+        });
+        let node = node(dir, "near", &service.url(), &[(kind, "ttl = '1h'")], &[]);
+        let assert_requests = |paths: &[&str], count: usize| {
+            for path in paths {
+                assert_eq!(node.client().get(&format!("/{kind}{path}")).unwrap().status, 200);
+                wait_until_idle(&node);
+                assert_eq!(service.asked(path).len(), count, "{path}");
+            }
+        };
+        assert_requests(&[package, untouched], 1);
+        assert_requests(indexes, 1);
+        assert!(!run(&node, dir, &["purge", "--soft", &format!("{name}s")], b"").status.success());
+        assert_requests(indexes, 1);
+
+        done(run(&node, dir, &["purge", "--soft", name], b""));
+        assert_requests(indexes, 2);
+        assert_requests(&[untouched], 1);
+
+        done(run(&node, dir, &["purge", name], b""));
+        assert_requests(indexes, 2);
     }
 }
