@@ -158,11 +158,13 @@ impl SlowService {
         let hold = Arc::new(Mutex::new(None::<Receiver<()>>));
         let next = hold.clone();
         let service = Origin::answering(move |asked| {
-            let released = next.lock().take();
-            if let Some(released) = released {
+            // The node may send several requests at once, so the lock makes the others wait too.
+            let mut next = next.lock();
+            if let Some(released) = next.take() {
                 arrived.send(()).unwrap();
                 released.recv_timeout(WAIT_LIMIT).unwrap();
             }
+            drop(next);
             reply(asked)
         });
         Self { site: Site::in_front_of(service, TOKENS), arrival, hold }
@@ -244,7 +246,7 @@ fn a_range_that_outlasts_a_first_publication_gets_no_length() {
     let range = [("range", "bytes=1000000-1000001")];
     let answer =
         slow.get_during(&format!("/open/pypi/{WHEEL}"), &range, |site| import(site, file, &[]));
-    assert_eq!(answer.header("content-range"), None);
+    assert_eq!((answer.status, answer.header("content-range")), (404, None));
 }
 
 #[test]
