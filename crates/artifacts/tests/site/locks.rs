@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use straightway_artifacts::KeepError;
 use straightway_artifacts::commands::PruneRequest;
 use straightway_artifacts::warm::{KeepDuration, Keeper as _};
 use straightway_testing::{Random, rounds};
@@ -272,7 +273,18 @@ impl Run {
             remove: true,
             ..PruneRequest::default()
         };
-        self.end(self.spawn(pick, |node| async move { node.prune(request).await }))?;
+        let may_be_gone = self.kept().is_empty();
+        self.end(self.spawn(pick, move |node| async move {
+            match node.prune(request).await {
+                Err(error)
+                    if may_be_gone
+                        && matches!(error.downcast_ref(), Some(KeepError::NotFound(_))) =>
+                {
+                    Ok(())
+                }
+                result => result.map(drop),
+            }
+        }))?;
         let keeps = self.kept_names(pick)?;
         let is_kept = |version: &Package| keeps.contains(&version.name());
         let locked =
