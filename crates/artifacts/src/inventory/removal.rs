@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use straightway_cache::Purge;
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
-use straightway_mirrors::{ArtifactName, Family, FreshnessClass, Preset, is_commit};
+use straightway_mirrors::{ArtifactName, Family, Preset, is_commit};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
@@ -184,32 +184,6 @@ impl Inventory<'_> {
             plan.names.extend(indexes);
         }
         if is_soft || self.caches.missing_members().is_empty() { Ok(plan) } else { plan_with(true) }
-    }
-
-    /// The soft purges for the shared indexes in which a new version of `name` would appear: those in its package's folder, or in the whole
-    /// mirror if its kind has no such folders. An index that is named by its hash never changes, so it is left out.
-    fn shared_index_purges(&self, name: &ArtifactName) -> Result<Vec<Purge>, InventoryError> {
-        let kind = name.kind;
-        let scope_of = |repository: &StoredRepository, key: &StoredKey| {
-            (repository.route.root(), kind.package_folder(&key.place()))
-        };
-        let mut scopes = HashSet::new();
-        for repository in self.repositories(name)? {
-            scopes.extend(repository.keys.iter().map(|key| scope_of(&repository, key)));
-        }
-        let mut purges = Vec::new();
-        for mirror in self.repositories(&ArtifactName::shared_indexes(kind))? {
-            for key in &mirror.keys {
-                let resource = kind.classify(&key.place().path, "");
-                if scopes.contains(&scope_of(&mirror, key))
-                    && resource.is_some_and(|it| it.class != FreshnessClass::Immutable)
-                    && ResponseKey::parse(&key.key).is_looked_up_directly()
-                {
-                    purges.push(Purge::Key(key.key.clone()));
-                }
-            }
-        }
-        Ok(purges)
     }
 
     /// Extends `plan` with the versions to prune. `choose` is called with the versions of each repository that matches `names`, and returns

@@ -2,8 +2,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use straightway_cache::Purge;
 use straightway_mirrors::record::{ArtifactRecord, PackageLabels, StoredRecord};
-use straightway_mirrors::{ArtifactName, Family, Preset};
+use straightway_mirrors::{ArtifactName, Family, FreshnessClass, Preset};
 use straightway_proxy::Route;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
@@ -176,6 +177,35 @@ impl<'a> Inventory<'a> {
             (mirror.route.root(), paths.collect())
         };
         Ok(mirrors.iter().map(paths_of).collect())
+    }
+
+    /// The soft purges for the shared indexes in which a new version of `name` would appear: those in its package's folder, or in the whole
+    /// mirror if its kind has no such folders. An index that is named by its hash never changes, so it is left out.
+    pub(super) fn shared_index_purges(
+        &self,
+        name: &ArtifactName,
+    ) -> Result<Vec<Purge>, InventoryError> {
+        let kind = name.kind;
+        let scope_of = |repository: &StoredRepository, key: &StoredKey| {
+            (repository.route.root(), kind.package_folder(&key.place()))
+        };
+        let mut scopes = HashSet::new();
+        for repository in self.repositories(name)? {
+            scopes.extend(repository.keys.iter().map(|key| scope_of(&repository, key)));
+        }
+        let mut purges = Vec::new();
+        for mirror in self.repositories(&ArtifactName::shared_indexes(kind))? {
+            for key in &mirror.keys {
+                let resource = kind.classify(&key.place().path, "");
+                if scopes.contains(&scope_of(&mirror, key))
+                    && resource.is_some_and(|it| it.class != FreshnessClass::Immutable)
+                    && ResponseKey::parse(&key.key).is_looked_up_directly()
+                {
+                    purges.push(Purge::Key(key.key.clone()));
+                }
+            }
+        }
+        Ok(purges)
     }
 
     /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.
