@@ -1,5 +1,8 @@
 //! The images that a pipeline pushes, with their SBOMs and signatures.
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use straightway_testing::random_bytes;
 
@@ -11,6 +14,9 @@ const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 const LAYER_BYTES: usize = 40_000;
 /// More than a quarter of a cache, so a cluster stripes it.
 const LARGE_LAYER_BYTES: usize = 2_200_000;
+
+/// Each check of a site needs all digests many times, and a digest costs the making and hashing of all layers.
+static CONTENTS: Mutex<BTreeMap<Artifact, Content>> = Mutex::new(BTreeMap::new());
 
 /// All builds share their first layer. The odd ones have two platforms, and share the first. The last one has a large layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +57,10 @@ impl Artifact {
     }
 
     pub(crate) fn content(self) -> Content {
+        CONTENTS.lock().entry(self).or_insert_with(|| self.make_content()).clone()
+    }
+
+    fn make_content(self) -> Content {
         let mut content = Content::default();
         let seed = 10 * u64::from(self.build());
         let layer = |seed, len| Bytes::from(random_bytes(7000 + seed, len));
@@ -70,7 +80,8 @@ impl Artifact {
                 content.add_image(&[base, layer(seed, len)], None);
             }
             Self::Sbom(number) => {
-                let subject = Self::Build(number).content().manifests.pop().expect("a manifest");
+                let subject =
+                    Self::Build(number).make_content().manifests.pop().expect("a manifest");
                 content.add_image(&[layer(seed + 1, 500)], Some(describe(MANIFEST_TYPE, &subject)));
             }
             Self::Signature(_, edition) => {
