@@ -178,10 +178,8 @@ impl Inventory<'_> {
         // A member may stop responding at any point of the scan. Assume that all are reachable, and plan again if one is missing at the
         // end.
         let mut plan = plan_with(false)?;
-        if is_soft && !plan.artifacts.is_empty() && name.kind.family().plain_files().is_some() {
-            let indexes = self.shared_index_purges(name)?;
-            plan.objects += indexes.len();
-            plan.names.extend(indexes);
+        if is_soft && !(plan.artifacts.is_empty() && plan.names.is_empty()) {
+            plan.names.extend(self.index_purges(name)?);
         }
         if is_soft || self.caches.missing_members().is_empty() { Ok(plan) } else { plan_with(true) }
     }

@@ -1,17 +1,17 @@
 //! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use straightway_cache::Purge;
 use straightway_mirrors::record::{ArtifactRecord, PackageLabels, StoredRecord};
-use straightway_mirrors::{ArtifactName, Family, FreshnessClass, Preset};
-use straightway_proxy::Route;
+use straightway_mirrors::{ArtifactName, Family, Preset};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
     CacheQuery, CacheQueryResponse, InventoryError, KeyForm, Probe, PullCoverage, PullStats,
     RepositoryKeys, StoredKey, address_of,
 };
 use straightway_proxy::route::KeyRouteResolver;
+use straightway_proxy::{Route, pointer_rule};
 
 use super::losses;
 use super::reader_view::ReaderView;
@@ -179,33 +179,22 @@ impl<'a> Inventory<'a> {
         Ok(mirrors.iter().map(paths_of).collect())
     }
 
-    /// The soft purges for the shared indexes in which a new version of `name` would appear: those in its package's folder, or in the whole
-    /// mirror if its kind has no such folders. An index that is named by its hash never changes, so it is left out.
-    pub(super) fn shared_index_purges(
-        &self,
-        name: &ArtifactName,
-    ) -> Result<Vec<Purge>, InventoryError> {
-        let kind = name.kind;
-        let scope_of = |repository: &StoredRepository, key: &StoredKey| {
-            (repository.route.root(), kind.package_folder(&key.place()))
-        };
-        let mut scopes = HashSet::new();
+    /// The soft purges for the indexes in which a new version of `name` would appear, if those belong to no name. Each covers what may change
+    /// in a package's folder, or in a whole mirror, so that it takes one rule however many indexes and logins there are.
+    pub(super) fn index_purges(&self, name: &ArtifactName) -> Result<Vec<Purge>, InventoryError> {
+        let Some(files) = name.kind.family().plain_files() else { return Ok(Vec::new()) };
+        let mut prefixes = BTreeSet::new();
         for repository in self.repositories(name)? {
-            scopes.extend(repository.keys.iter().map(|key| scope_of(&repository, key)));
-        }
-        let mut purges = Vec::new();
-        for mirror in self.repositories(&ArtifactName::shared_indexes(kind))? {
-            for key in &mirror.keys {
-                let resource = kind.classify(&key.place().path, "");
-                if scopes.contains(&scope_of(&mirror, key))
-                    && resource.is_some_and(|it| it.class != FreshnessClass::Immutable)
-                    && ResponseKey::parse(&key.key).is_looked_up_directly()
-                {
-                    purges.push(Purge::Key(key.key.clone()));
-                }
+            if files.has_rows() {
+                prefixes.extend(repository.route.root());
+                continue;
+            }
+            for key in &repository.keys {
+                let folder = name.kind.package_folder(&key.place());
+                prefixes.extend(folder.map(|folder| format!("{}{folder}", key.root())));
             }
         }
-        Ok(purges)
+        Ok(prefixes.iter().map(|prefix| Purge::Prefix(pointer_rule(prefix))).collect())
     }
 
     /// Returns the text of the metadata document stored under `key`, if it exists and is at most 8 MiB long.

@@ -155,7 +155,7 @@ impl SoftPurges {
 
 /// Returns the soft purge prefix that matches only a mirror's mutable resources (pointers, such as tags) under `url`. The URL is
 /// lowercased, because some services ignore case.
-pub(crate) fn pointer_rule(url: &str) -> String {
+pub fn pointer_rule(url: &str) -> String {
     let url = &url[..url.floor_char_boundary(MAX_POINTER_BYTES)];
     format!("{POINTER_RULE_PREFIX}{}", url.to_ascii_lowercase())
 }

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::paths::{INDEX_NAME, PackageFileName};
+use super::paths::{INDEX_FORMS, INDEX_NAME, PackageFileName};
 use super::preset::Conda;
 use super::rows::{FoundRows, describes};
 use crate::path::{file_name, parent, percent_decode};
@@ -24,9 +24,7 @@ impl PlainFiles for Conda {
     }
 
     fn is_shared_index(&self, path: &str) -> bool {
-        let name = file_name(path);
-        name.trim_start_matches("current_").starts_with("repodata")
-            && PackageFileName::parse(name).is_none()
+        INDEX_FORMS.contains(&file_name(path))
     }
 
     fn find_rows(
@@ -42,7 +40,10 @@ impl PlainFiles for Conda {
     /// It also answers for the forms that are not written, because a client would prefer stored shards or patches to the written index.
     fn written_index(&self, path: &str) -> Option<WrittenIndex> {
         let path = percent_decode(path);
-        let is_index = self.is_shared_index(&path) && path.contains('/');
+        let name = file_name(&path);
+        let is_index = name.trim_start_matches("current_").starts_with("repodata")
+            && PackageFileName::parse(name).is_none()
+            && path.contains('/');
         is_index.then(|| WrittenIndex { folder: encoded_path(parent(&path)), package: None })
     }
 

@@ -35,11 +35,6 @@ impl PlainFiles for Maven {
         plan::plan(wanted, documents)
     }
 
-    /// The path does not show whether the metadata is that of an artifact or of a group.
-    fn is_shared_index(&self, path: &str) -> bool {
-        file_name(path) == METADATA
-    }
-
     fn find_rows(
         &self,
         paths: &BTreeSet<String>,
@@ -147,7 +142,7 @@ impl Preset for Maven {
 
     fn package_folder(&self, location: &UpstreamLocation) -> Option<String> {
         let (folder, name) = location.path.rsplit_once('/')?;
-        let is_in_version = !name.starts_with("maven-metadata") || folder.ends_with("-SNAPSHOT");
+        let is_in_version = !name.starts_with(METADATA) || folder.ends_with("-SNAPSHOT");
         let artifact = if is_in_version { folder.rsplit_once('/')?.0 } else { folder };
         coordinates(artifact).map(|_| format!("{artifact}/"))
     }

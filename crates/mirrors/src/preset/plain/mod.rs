@@ -73,7 +73,7 @@ pub trait PlainFiles: Sync {
         None
     }
 
-    /// Whether `path` is an index that may list many packages, so that it belongs to no name. [`Self::find_rows`] reads from some of these.
+    /// Whether `path` is an index of many packages, from which [`Self::find_rows`] may read.
     fn is_shared_index(&self, _path: &str) -> bool {
         false
     }

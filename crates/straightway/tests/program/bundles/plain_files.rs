@@ -141,6 +141,12 @@ fn a_soft_purge_of_a_package_refreshes_the_indexes_that_would_list_its_next_vers
             &["/org/acme/tool/maven-metadata.xml", "/org/acme/tool/2-SNAPSHOT/maven-metadata.xml"],
             "/org/acme/other/maven-metadata.xml",
         ),
+        (
+            "maven:org.acme:maven-metadata-plugin",
+            "/org/acme/maven-metadata-plugin/1.0/maven-metadata-plugin-1.0.jar",
+            &["/org/acme/maven-metadata-plugin/maven-metadata.xml"],
+            "/org/acme/maven-metadata.xml",
+        ),
     ] {
         let (kind, _) = name.split_once(':').unwrap();
         let dir = folder();
@@ -167,5 +173,28 @@ fn a_soft_purge_of_a_package_refreshes_the_indexes_that_would_list_its_next_vers
 
         done(run(&node, dir, &["purge", name], b""));
         assert_requests(indexes, 2);
+    }
+}
+
+#[test]
+fn a_soft_purge_takes_one_rule_for_all_indexes_even_if_the_package_is_yet_to_come() {
+    let dir = folder();
+    let dir = dir.path();
+    let service = Origin::answering(|asked| {
+        if asked.target.ends_with(PACKAGE) { Reply::status(404) } else { Reply::ok("{}") }
+    });
+    let node = node(dir, "near", &service.url(), &[("conda", "ttl = '1h'")], &[]);
+    let status_of = |path: &str| node.client().get(&format!("/conda{path}")).unwrap().status;
+    let other_package = "/team/noarch/other-1.0-0.conda";
+    // With a rule for each, the node would have to mark all of its responses as stale.
+    let indexes: Vec<_> = (0..1100).map(|n| format!("/team{n}/noarch/repodata.json")).collect();
+    assert!(indexes.iter().all(|path| status_of(path) == 200));
+    assert_eq!(status_of(other_package), 200);
+    assert_eq!(status_of(&format!("/team/noarch/{PACKAGE}")), 404);
+    wait_until_idle(&node);
+
+    done(run(&node, dir, &["purge", "--soft", "conda:team/tool"], b""));
+    for (path, count) in [(&*indexes[0], 2), (other_package, 1)] {
+        assert_eq!((status_of(path), service.asked(path).len()), (200, count), "{path}");
     }
 }
