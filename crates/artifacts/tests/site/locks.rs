@@ -2,6 +2,7 @@
 //!
 //! These have steps of their own, because the other scenarios judge a package by its tag, and these kinds have none.
 mod directed;
+mod refresh;
 mod rules;
 mod view;
 
@@ -48,6 +49,8 @@ enum Step {
     /// A client downloads the version.
     Pull(Pick, Package),
     Withdraw(Package),
+    /// The service withdraws the version or offers it again. `purge --soft` of the package then spares clients the wait for that change.
+    Refresh(Pick, Package),
     /// GitHub has other bytes for a kept asset, until its next release.
     Replace(Package),
     /// The operator denies the version, and lifts that again.
@@ -111,7 +114,7 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
     let step = |number| {
         let pick = random.one_of(&[0, 1, 2, 3]);
         let [version, other] = [(); 2].map(|()| Package(kind, random.one_of(&[0, 1, 2])));
-        match random.below(if number < 2 { 4 } else { 20 }) {
+        match random.below(if number < 2 { 4 } else { 22 }) {
             0..3 if !is_offline => Step::Keep(pick, version),
             0..3 => Step::ImportBoth(pick, version, other),
             3 => Step::Import(pick, version),
@@ -127,7 +130,8 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
             15 if kind == LockKind::GitHub && !is_offline => Step::Replace(version),
             15 if kind == LockKind::Cargo => Step::MinAge,
             16 | 17 => Step::Export(pick, version),
-            _ => Step::Deny(version),
+            18 | 19 => Step::Deny(version),
+            _ => Step::Refresh(pick, version),
         }
     };
     (setup, (0..8).map(step).chain([Step::Return(CatchUp::ByLog)]).collect())
@@ -213,6 +217,7 @@ impl Run {
                 self.kind.publish(&self.site.service, &self.withdrawn);
                 self.site.timeline.pass(2 * NAME_LIFETIME);
             }
+            Step::Refresh(pick, version) => refresh::change_and_purge_softly(self, pick, version)?,
             Step::Replace(version) => self.replace_for_a_while(version)?,
             Step::Deny(version) => rules::deny_for_a_while(self, version)?,
             Step::MinAge => rules::set_min_age_for_a_while(self)?,
@@ -373,15 +378,7 @@ impl Run {
         let kept = self.kept();
         for is_down in [false, true].into_iter().skip(usize::from(self.site.setup.is_offline)) {
             self.site.service.state().is_down = is_down;
-            for pick in 0..self.site.present().len() {
-                let wanted = if is_down { self.kind.packages().collect() } else { kept.clone() };
-                let view = self.view(pick, wanted)?;
-                self.judge(&view, is_down).map_err(|invariant| {
-                    let holds = &self.holds;
-                    invariant
-                        .broken(format!("member {pick} has {view:?} of {holds:?}, down: {is_down}"))
-                })?;
-            }
+            self.check_views(is_down)?;
         }
         self.site.service.state().is_down = false;
         // The members must have forgotten that outage.
@@ -409,6 +406,19 @@ impl Run {
                 .demand(losses.is_empty(), format_args!("health names {losses:?}"))?;
         }
         Ok(())
+    }
+
+    /// Checks what a client gets from each member.
+    fn check_views(&self, is_down: bool) -> Result<(), Violation> {
+        (0..self.site.present().len()).try_for_each(|pick| {
+            let wanted = if is_down { self.kind.packages().collect() } else { self.kept() };
+            let view = self.view(pick, wanted)?;
+            self.judge(&view, is_down).map_err(|invariant| {
+                let holds = &self.holds;
+                invariant
+                    .broken(format!("member {pick} has {view:?} of {holds:?}, down: {is_down}"))
+            })
+        })
     }
 
     /// Fails with the invariant that a client's `view` breaks.

@@ -90,6 +90,17 @@ fn a_denial_takes_only_its_version_from_each_member() {
 }
 
 #[test]
+fn a_soft_purge_of_a_package_shows_its_change_at_each_member_at_once() {
+    for_each_kind(|kind, [_, new, _]| {
+        let steps = [Step::Keep(0, new), Step::Refresh(1, new), Step::Refresh(2, new)];
+        Run::start(kind, connected_site(3)).passes(&steps);
+        let mut private = Run::start(kind, connected_site(1));
+        private.make_private();
+        private.passes(&steps[..2]);
+    });
+}
+
+#[test]
 fn min_age_takes_the_young_crates_that_nobody_keeps() {
     let _alone = ONE_TEST.lock();
     let [_, young, youngest] = [0, 1, 2].map(|number| Package(LockKind::Cargo, number));

@@ -315,6 +315,12 @@ impl Node {
         Ok(self.artifacts.remover.remove(&name, false, &REQUESTER).await.map(drop)?)
     }
 
+    /// `purge --soft` with a name.
+    pub(crate) async fn purge_name_softly(&self, name: &str) -> CommandResult<()> {
+        let name = self.artifacts.finder.parse_required_name(name, false)?;
+        Ok(self.artifacts.remover.remove(&name, true, &REQUESTER).await.map(drop)?)
+    }
+
     pub(crate) async fn purge_softly(&self, what: Purge) -> CommandResult<()> {
         Ok(self.artifacts.purger.purge_softly(what).await?)
     }
