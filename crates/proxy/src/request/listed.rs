@@ -79,4 +79,11 @@ impl ProxyRequest {
         (located.resource.class == FreshnessClass::Revalidate || head.status() != StatusCode::OK)
             .then_some(&located.target.key)
     }
+
+    /// Returns the URL if the request is for a mirror's mutable resource, and not for the shared body to which that leads.
+    pub(crate) fn pointer_url(&self) -> Option<&str> {
+        let located = &self.mirror_request.as_ref()?.located;
+        (located.resource.class == FreshnessClass::Revalidate && !self.is_for_shared_body())
+            .then_some(&located.target.key)
+    }
 }

@@ -160,6 +160,11 @@ pub fn pointer_rule(url: &str) -> String {
     format!("{POINTER_RULE_PREFIX}{}", url.to_ascii_lowercase())
 }
 
+/// Whether `prefix` is a [`pointer_rule`] that covers the mutable resource at `url`.
+pub(crate) fn pointer_rule_covers(prefix: &str, url: &str) -> bool {
+    prefix.starts_with(POINTER_RULE_PREFIX) && pointer_rule(url).starts_with(prefix)
+}
+
 fn read(path: &Path) -> io::Result<SoftPurgeRules> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),

@@ -2,7 +2,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use crate::request::ProxyRequest;
 use crate::shared::sharing::CachedResponse;
 use crate::shared::transfer::purge_mark::PurgeMark;
 use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::soft_purges::pointer_rule_covers;
 use crate::upstream::OriginError;
 
 /// The state of a fetch, for the clients that wait for it.
@@ -42,9 +43,16 @@ pub(crate) struct InFlightFetch {
     pub(crate) started_at: Option<Instant>,
     state: watch::Sender<FetchState>,
     purge_mark: Arc<PurgeMark>,
+    /// Whether a soft purge of a mirror's mutable resources covers it. Later requests then need a fetch of their own. The response is still
+    /// stored, because each import makes such a purge, and must not undo a keep that runs beside it.
+    is_outdated: AtomicBool,
 }
 
 impl InFlightFetch {
+    fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Acquire)
+    }
+
     /// Waits until the response headers arrive or the fetch ends, and returns the new state. The caller counts as a waiting client until
     /// then.
     pub(crate) async fn wait_for_response(&self) -> FetchState {
@@ -137,8 +145,9 @@ impl InFlightTable {
         }
         let key: Arc<str> = key.into();
         let flights = flights.entry(key.clone()).or_default();
+        let mut current = flights.iter().filter(|flight| !flight.is_outdated());
         if let Some(flight) =
-            flights.iter().find(|flight| !flight.purge_mark.is_purged() && can_join(flight))
+            current.find(|flight| !flight.purge_mark.is_purged() && can_join(flight))
         {
             return CollapseRole::Follower(flight.clone());
         }
@@ -149,6 +158,7 @@ impl InFlightTable {
             started_at,
             state,
             purge_mark: Arc::default(),
+            is_outdated: AtomicBool::new(false),
         });
         flights.push(flight.clone());
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
@@ -162,7 +172,8 @@ impl InFlightTable {
         accepts_head: impl Fn(&Stored) -> bool,
     ) -> Option<Arc<SharedBody>> {
         let flights = self.flights.lock();
-        let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving_body());
+        let current = flights.get(key)?.iter().rev().filter(|flight| !flight.is_outdated());
+        let mut bodies = current.filter_map(|flight| flight.arriving_body());
         bodies.find(|body| !body.is_purged() && accepts_head(&body.head))
     }
 
@@ -194,7 +205,12 @@ impl InFlightTable {
         {
             match purged {
                 Purge::Key(purged) if **key != **purged => {}
-                Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {}
+                Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {
+                    let url = flight.leader_request.pointer_url();
+                    if url.is_some_and(|url| pointer_rule_covers(prefix, url)) {
+                        flight.is_outdated.store(true, Ordering::Release);
+                    }
+                }
                 Purge::Tag(tag) => flight.purge_mark.purge_tag(tag),
                 _ => flight.purge_mark.purge(),
             }

@@ -1,6 +1,7 @@
 //! The rows and the hashes of the files that a lock names.
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 use straightway_testing::Node;
@@ -196,5 +197,37 @@ fn a_soft_purge_takes_one_rule_for_all_indexes_even_if_the_package_is_yet_to_com
     done(run(&node, dir, &["purge", "--soft", "conda:team/tool"], b""));
     for (path, count) in [(&*indexes[0], 2), (other_package, 1)] {
         assert_eq!((status_of(path), service.asked(path).len()), (200, count), "{path}");
+    }
+}
+
+#[test]
+fn after_a_soft_purge_no_client_gets_an_index_that_was_on_its_way() {
+    let index = "/org/acme/tool/maven-metadata.xml";
+    let [old, new] = ["old", "new"].map(|word| format!("<metadata>{word}</metadata>"));
+    for (held_reply, hold) in [Reply::ok(old.clone()).held(), Reply::ok(old.clone()).held_at(12)] {
+        let dir = folder();
+        let dir = dir.path();
+        let new_reply = Reply::ok(new.clone());
+        let was_asked = AtomicBool::new(false);
+        let service = Origin::answering(move |asked| match &*asked.target {
+            "/org/acme/tool/1.0/tool-1.0.jar" => Reply::ok("jar"),
+            target if target != index => Reply::status(404),
+            _ if was_asked.swap(true, Ordering::SeqCst) => new_reply.clone(),
+            _ => held_reply.clone(),
+        });
+        let node = node(dir, "near", &service.url(), &[("maven", "ttl = '1h'")], &[]);
+        let get = |path: &str| node.client().get(&format!("/maven{path}")).unwrap().body;
+        get("/org/acme/tool/1.0/tool-1.0.jar");
+        wait_until_idle(&node);
+        std::thread::scope(|scope| {
+            let early = scope.spawn(|| get(index));
+            service.wait_for(index, |asked| !asked.is_empty());
+            done(run(&node, dir, &["purge", "--soft", "maven:org.acme:tool"], b""));
+            assert_eq!(get(index), new.as_bytes());
+            hold.release();
+            assert_eq!(early.join().unwrap(), old.as_bytes());
+        });
+        wait_until_idle(&node);
+        assert_eq!(get(index), new.as_bytes());
     }
 }
