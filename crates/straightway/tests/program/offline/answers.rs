@@ -1,8 +1,6 @@
 //! Without the service, a node answers as a service that has just the stored artifacts.
-use std::time::Duration;
-
 use serde_json::json;
-use straightway_testing::{holds_within, skips_long_test};
+use straightway_testing::skips_long_test;
 
 use super::{KEEP, assert_all_served, export_each, publish_each, second_site, start, warm_each};
 use crate::origins::kinds::sha256;
@@ -141,9 +139,6 @@ fn a_branch_does_not_pass_over_a_newer_version_that_is_complete_and_not_kept() {
     let newest = services.publish(Hub, "demo");
     assert_eq!(site.client().newest(&newest).unwrap(), newest.version);
     services.fail(503);
-    // The second `warm` has made a table of tags. If that was slow, the node uses it for up to ten seconds more.
-    let is_current = || site.client().newest(&warmed).is_ok_and(|it| it == warmed.version);
-    assert!(holds_within(Duration::from_secs(15), is_current));
     site.serves_as_newest(&warmed);
 }
 
