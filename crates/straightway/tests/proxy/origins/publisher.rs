@@ -78,6 +78,7 @@ impl Publisher {
         for revision in ["main", &commit] {
             self.add(format!("{api}/revision/{revision}"), description(name, &commit), []);
         }
+        self.add(api.clone(), description(name, &commit), []);
         self.add(format!("{api}/auth-check"), "OK", []);
         let first = format!("{api}/tree/{commit}?recursive=true&expand=false");
         let target =
