@@ -131,7 +131,8 @@ impl Site {
                 self.start_machine(index)?;
             } else if machine.node().is_some() {
                 let mirrors = self.mirrors();
-                self.finish(machine.spawn(|node| async move { node.set_mirrors(&mirrors) }));
+                let reloading = machine.spawn(|node| async move { node.set_mirrors(&mirrors) });
+                self.finish(reloading).expect("a reload does not panic");
             }
         }
         Ok(())
