@@ -120,15 +120,18 @@ impl HttpCache {
     }
 
     /// Marks a mirror's mutable responses (such as tags and indexes) and 404s under `prefix` as stale on all members. They stay stored for
-    /// use in an outage.
+    /// use in an outage. Later requests do not share the fetches that are running for them.
     pub(crate) async fn mark_mutable_stale(&self, prefix: &str) {
         let rule = pointer_rule(prefix);
-        let is_purged = match self.members() {
-            Some(members) => members.purge_softly(&rule).await,
-            None => false,
-        };
-        if !is_purged && let Err(error) = self.store.purge_softly(&Purge::Prefix(rule)).await {
+        if let Some(members) = self.members()
+            && members.purge_softly(&rule).await
+        {
+            return;
+        }
+        let purge = Purge::Prefix(rule);
+        if let Err(error) = self.store.purge_softly(&purge).await {
             tracing::warn!(%error, "after a restart, a mirror may serve pointers from before a write");
         }
+        self.in_flight.mark_purged(&purge);
     }
 }

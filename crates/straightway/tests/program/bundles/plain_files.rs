@@ -202,6 +202,21 @@ fn a_soft_purge_takes_one_rule_for_all_indexes_even_if_the_package_is_yet_to_com
 
 #[test]
 fn after_a_soft_purge_no_client_gets_an_index_that_was_on_its_way() {
+    overtake_index(|node, dir| {
+        done(run(node, dir, &["purge", "--soft", "maven:org.acme:tool"], b""));
+    });
+}
+
+#[test]
+fn after_an_upload_no_client_gets_an_index_that_was_on_its_way() {
+    overtake_index(|node, _| {
+        let upload = node.client().put("/maven/org/acme/tool/2.0/tool-2.0.jar", b"jar");
+        assert_eq!(upload.unwrap(), 201);
+    });
+}
+
+/// Runs `refresh` while the service holds back the old index, and checks that later clients get the new one.
+fn overtake_index(refresh: impl Fn(&Node, &Path)) {
     let index = "/org/acme/tool/maven-metadata.xml";
     let [old, new] = ["old", "new"].map(|word| format!("<metadata>{word}</metadata>"));
     for (held_reply, hold) in [Reply::ok(old.clone()).held(), Reply::ok(old.clone()).held_at(12)] {
@@ -211,6 +226,7 @@ fn after_a_soft_purge_no_client_gets_an_index_that_was_on_its_way() {
         let was_asked = AtomicBool::new(false);
         let service = Origin::answering(move |asked| match &*asked.target {
             "/org/acme/tool/1.0/tool-1.0.jar" => Reply::ok("jar"),
+            _ if asked.method == "PUT" => Reply::status(201),
             target if target != index => Reply::status(404),
             _ if was_asked.swap(true, Ordering::SeqCst) => new_reply.clone(),
             _ => held_reply.clone(),
@@ -222,7 +238,7 @@ fn after_a_soft_purge_no_client_gets_an_index_that_was_on_its_way() {
         std::thread::scope(|scope| {
             let early = scope.spawn(|| get(index));
             service.wait_for(index, |asked| !asked.is_empty());
-            done(run(&node, dir, &["purge", "--soft", "maven:org.acme:tool"], b""));
+            refresh(&node, dir);
             assert_eq!(get(index), new.as_bytes());
             hold.release();
             assert_eq!(early.join().unwrap(), old.as_bytes());
