@@ -29,8 +29,9 @@ pub(crate) const WHOLE_RANGE: &str = "bytes=0-";
 pub(crate) enum EarlyBody {
     #[default]
     Wanted,
-    /// Only the request for the entry with `cache_key` may take the response.
-    Open { cache_key: String, response: Box<FollowedResponse> },
+    /// Only the request for the entry with `cache_key` may take the response. A mutable file has the count of purges from before its
+    /// `GET`. It may not be taken after another purge, because the cache would date it after that purge.
+    Open { cache_key: String, purge_count: Option<u64>, response: Box<FollowedResponse> },
     /// The cache has begun to fetch the body.
     Taken,
 }
@@ -61,12 +62,14 @@ impl EarlyBodies {
         matches!(*body, EarlyBody::Wanted).then_some(body)
     }
 
-    /// Takes the open response of a body, if it answers a request for the cache key `key` with `request_headers`.
+    /// Takes the open response of a body, if it answers a request for the cache key `key` with `request_headers`. `purge_count` is
+    /// the count after that request has begun.
     pub(crate) async fn take(
         &self,
         body_request: &MirrorRequest,
         key: &str,
         request_headers: &HeaderMap,
+        purge_count: u64,
     ) -> Option<FollowedResponse> {
         let body = self.0.get(early_key(body_request)?)?.0.upgrade()?;
         let mut state = tokio::time::timeout(MAX_WAIT, body.lock()).await.ok()?;
@@ -75,11 +78,14 @@ impl EarlyBodies {
         {
             return None;
         }
-        let EarlyBody::Open { response: mut followed, .. } =
+        let EarlyBody::Open { response: mut followed, purge_count: count_at_get, .. } =
             std::mem::replace(&mut *state, EarlyBody::Taken)
         else {
             return None;
         };
+        if count_at_get.is_some_and(|count| count != purge_count) {
+            return None;
+        }
         let Some(range) = request_headers.get(RANGE) else { return Some(*followed) };
         let response = &mut followed.response;
         if response.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")

@@ -289,7 +289,7 @@ impl<'a> EntryFetch<'a> {
         match self
             .entries
             .early_bodies
-            .take(self.mirror_request, self.request.key(), request_headers)
+            .take(self.mirror_request, self.request.key(), request_headers, self.purge_count())
             .await
         {
             Some(followed) => Ok(followed),

@@ -247,3 +247,32 @@ fn overtake_index(refresh: impl Fn(&Node, &Path)) {
         assert_eq!(get(index), new.as_bytes());
     }
 }
+
+#[test]
+fn a_snapshot_that_a_login_has_asked_for_before_a_purge_is_not_stored_as_fresh() {
+    let snapshot = "/org/acme/tool/2-SNAPSHOT/tool-2-SNAPSHOT.jar";
+    for flags in [&["--soft"][..], &[]] {
+        let dir = folder();
+        let dir = dir.path();
+        let service = Origin::start();
+        let (held_reply, hold) = Reply::ok("old").held();
+        service.answers("/org/acme/tool/1.0/tool-1.0.jar", [Reply::ok("jar")]);
+        service.answers(snapshot, [held_reply, Reply::ok("new")]);
+        service.otherwise(|_| Reply::status(404));
+        let node = node(dir, "near", &service.url(), &[("maven", "ttl = '1h'")], &[]);
+        let get = |path: &str| {
+            let login = [("authorization", "Bearer ann")];
+            node.client().request("GET", &format!("/maven{path}"), &login, None).unwrap().body
+        };
+        get("/org/acme/tool/1.0/tool-1.0.jar");
+        wait_until_idle(&node);
+        std::thread::scope(|scope| {
+            scope.spawn(|| get(snapshot));
+            service.wait_for(snapshot, |asked| asked.iter().any(|it| it.method == "GET"));
+            done(run(&node, dir, &[&["purge", "maven:org.acme:tool"], flags].concat(), b""));
+            hold.release();
+        });
+        wait_until_idle(&node);
+        assert_eq!(get(snapshot), b"new", "{flags:?}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Fetches a name entry with the `GET` that also brings its [body](crate::mirror::entries::EarlyBodies).
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method};
-use straightway_mirrors::StorageForm;
+use straightway_mirrors::{FreshnessClass, StorageForm};
 use tokio::sync::OwnedMutexGuard;
 
 use super::EntryFetch;
@@ -14,6 +14,7 @@ use crate::upstream::{FollowedResponse, OriginError, into_head_response};
 /// The right to fetch an announced body, and the open response once it has arrived.
 pub(super) struct EarlyDownload {
     body: OwnedMutexGuard<EarlyBody>,
+    purge_count: u64,
     response: Option<Box<FollowedResponse>>,
 }
 
@@ -31,7 +32,12 @@ impl EntryFetch<'_> {
             }
             self.entries.hints.insert(requested.key(), UrlHint::Downloaded);
         }
-        Some(EarlyDownload { body, response: None })
+        Some(EarlyDownload { body, purge_count: self.purge_count(), response: None })
+    }
+
+    /// Grows with each purge. The in-flight table learns of a soft one only after it has been saved, so that counts by itself too.
+    pub(super) fn purge_count(&self) -> u64 {
+        self.entries.in_flight.purge_count() + self.entries.store.soft_purges.update_count()
     }
 
     /// The request as the cache has made it. The file of a hub's branch is fetched at a commit instead.
@@ -106,6 +112,9 @@ impl EntryFetch<'_> {
             SharedBodyId::from_headers(name_headers).map_or(MirrorStep::Whole, MirrorStep::Body);
         let body_request = MirrorRequest { step, ..self.as_requested().clone() };
         let cache_key = keys::key(self.entries, self.request, &body_request);
-        *early_download.body = EarlyBody::Open { cache_key, response };
+        let is_mutable = matches!(body_request.step, MirrorStep::Whole)
+            && body_request.class() == FreshnessClass::Revalidate;
+        let purge_count = is_mutable.then_some(early_download.purge_count);
+        *early_download.body = EarlyBody::Open { cache_key, purge_count, response };
     }
 }
