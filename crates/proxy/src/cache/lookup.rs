@@ -146,9 +146,8 @@ impl HttpCache {
             Some(IndexComparison::NeedsRevalidation(since_ms)) => {
                 Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))
             }
-            _ => {
-                soft_purges.stale_copy_if_purged(request.key(), head, || request.mutable_url(head))
-            }
+            _ => soft_purges
+                .stale_copy_if_purged(request.key(), head, || request.mutable_url(head.status())),
         };
         if let Some(stale_head) = stale_head
             && !request.is_for_shared_body()

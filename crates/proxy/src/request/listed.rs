@@ -74,16 +74,15 @@ impl ProxyRequest {
 
     /// Returns the response's URL if a write to the repository could invalidate the response. That is the case for a mirror's mutable
     /// resources, such as tags, and for cached errors such as 404.
-    pub(crate) fn mutable_url(&self, head: &Stored) -> Option<&str> {
+    pub(crate) fn mutable_url(&self, status: StatusCode) -> Option<&str> {
         let located = &self.mirror_request.as_ref()?.located;
-        (located.resource.class == FreshnessClass::Revalidate || head.status() != StatusCode::OK)
+        (located.resource.class == FreshnessClass::Revalidate || status != StatusCode::OK)
             .then_some(&located.target.key)
     }
 
-    /// Returns the URL if the request is for a mirror's mutable resource, and not for the shared body to which that leads.
-    pub(crate) fn pointer_url(&self) -> Option<&str> {
+    /// Returns the URL if the request is for a mirror's resource, and not for the shared body to which that leads.
+    pub(crate) fn resource_url(&self) -> Option<&str> {
         let located = &self.mirror_request.as_ref()?.located;
-        (located.resource.class == FreshnessClass::Revalidate && !self.is_for_shared_body())
-            .then_some(&located.target.key)
+        (!self.is_for_shared_body()).then_some(&located.target.key)
     }
 }

@@ -160,7 +160,7 @@ pub fn pointer_rule(url: &str) -> String {
     format!("{POINTER_RULE_PREFIX}{}", url.to_ascii_lowercase())
 }
 
-/// Whether `prefix` is a [`pointer_rule`] that covers the mutable resource at `url`.
+/// Whether `prefix` is a [`pointer_rule`] that covers the mutable responses of `url`.
 pub(crate) fn pointer_rule_covers(prefix: &str, url: &str) -> bool {
     prefix.starts_with(POINTER_RULE_PREFIX) && pointer_rule(url).starts_with(prefix)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use http::StatusCode;
 use parking_lot::Mutex;
 use straightway_cache::Purge;
 use straightway_caching::{CacheStatus, Failure, Stored};
@@ -43,22 +44,37 @@ pub(crate) struct InFlightFetch {
     pub(crate) started_at: Option<Instant>,
     state: watch::Sender<FetchState>,
     purge_mark: Arc<PurgeMark>,
-    /// Whether a soft purge of a mirror's mutable resources covers it. Later requests then need a fetch of their own. The response is still
-    /// stored, because each import makes such a purge, and must not undo a keep that runs beside it.
-    is_outdated: AtomicBool,
+    /// Whether a soft purge of a mirror's mutable responses has covered its URL. The response is still stored, because each import makes
+    /// such a purge, and must not undo a keep that runs beside it.
+    is_soft_purged: AtomicBool,
 }
 
 impl InFlightFetch {
+    fn is_soft_purged(&self) -> bool {
+        self.is_soft_purged.load(Ordering::Acquire)
+    }
+
+    /// Whether requests after a soft purge need a fetch of their own. That of an immutable file stays shared, unless it finds no file.
     fn is_outdated(&self) -> bool {
-        self.is_outdated.load(Ordering::Acquire)
+        if !self.is_soft_purged() {
+            return false;
+        }
+        let status = match &*self.state.borrow() {
+            FetchState::Arriving(body) => body.head.status(),
+            FetchState::Stored(response, _) => response.head.status(),
+            _ => StatusCode::OK,
+        };
+        self.leader_request.mutable_url(status).is_some()
     }
 
     /// Waits until the response headers arrive or the fetch ends, and returns the new state. The caller counts as a waiting client until
-    /// then.
+    /// then. A client that has come after a soft purge gets [`FetchState::Retry`] if the response turns out to be outdated.
     pub(crate) async fn wait_for_response(&self) -> FetchState {
+        let is_after_purge = self.is_soft_purged();
         let mut state = self.state.subscribe();
         let new_state = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
-        new_state.map_or(FetchState::Retry, |state| state.clone())
+        let new_state = new_state.map_or(FetchState::Retry, |state| state.clone());
+        if is_after_purge && self.is_outdated() { FetchState::Retry } else { new_state }
     }
 
     pub(crate) fn has_followers(&self) -> bool {
@@ -158,7 +174,7 @@ impl InFlightTable {
             started_at,
             state,
             purge_mark: Arc::default(),
-            is_outdated: AtomicBool::new(false),
+            is_soft_purged: AtomicBool::new(false),
         });
         flights.push(flight.clone());
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
@@ -206,9 +222,9 @@ impl InFlightTable {
             match purged {
                 Purge::Key(purged) if **key != **purged => {}
                 Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {
-                    let url = flight.leader_request.pointer_url();
+                    let url = flight.leader_request.resource_url();
                     if url.is_some_and(|url| pointer_rule_covers(prefix, url)) {
-                        flight.is_outdated.store(true, Ordering::Release);
+                        flight.is_soft_purged.store(true, Ordering::Release);
                     }
                 }
                 Purge::Tag(tag) => flight.purge_mark.purge_tag(tag),
