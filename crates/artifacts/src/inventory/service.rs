@@ -190,8 +190,10 @@ impl<'a> Inventory<'a> {
                 continue;
             }
             for key in &repository.keys {
+                // GitHub grants no access by package, but its paths begin with the repository.
                 let folder = name.kind.package_folder(&key.place());
-                prefixes.extend(folder.map(|folder| format!("{}{folder}", key.root())));
+                let folder = folder.unwrap_or_else(|| format!("{}/", repository.name));
+                prefixes.insert(format!("{}{folder}", key.root()));
             }
         }
         Ok(prefixes.iter().map(|prefix| Purge::Prefix(pointer_rule(prefix))).collect())
