@@ -11,6 +11,7 @@ use straightway_mirrors::Hasher;
 use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
+use crate::logged::LoggedResult as _;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::reason::refusals::UnstoredResponseTable;
@@ -220,6 +221,18 @@ impl BodyService {
                 && !self.fills.is_unjoinable_for(request, entry.slices)
         });
         Ok((!is_superseded).then_some(key_lock))
+    }
+
+    /// Whether the stored response for `request` was requested from the origin after `requested`.
+    pub(crate) async fn has_later_response(
+        &self,
+        request: &ProxyRequest,
+        requested: Timestamp,
+    ) -> bool {
+        let lookup = self.store.uncounted().find(request).await;
+        let lookup = lookup.ok_or_log("the response to be replaced cannot be read");
+        let entry = lookup.and_then(|lookup| lookup.entry);
+        entry.is_some_and(|entry| entry.head.times().requested > requested)
     }
 
     /// The total length in bytes of the bodies that [`Self::verify`] has checked.

@@ -420,7 +420,7 @@ pub(crate) enum StoreFailure {
     Stalled,
     #[error("it was purged meanwhile")]
     Purged,
-    #[error("a kept response was stored meanwhile")]
+    #[error("another response was stored meanwhile")]
     Superseded,
     #[error(transparent)]
     Cache(#[from] CacheError),
@@ -480,6 +480,13 @@ impl Sink<ReceivedChunk> for CacheSink<'_> {
             return Err(StoreFailure::Purged);
         }
         let OriginFallback { bodies, request, head, .. } = self.fallback;
+        if matches!(self.kind, ChecksumScope::Whole)
+            && self.guard.is_outdated()
+            && Box::pin(bodies.has_later_response(request, head.times().requested)).await
+        {
+            writer.finish_unstored().await?;
+            return Err(StoreFailure::Superseded);
+        }
         let policy = request.policy();
         let head = match &self.computed_digest {
             Some(digest) => Arc::new(store_computed_digest(&mut writer, policy, head, digest)),

@@ -334,6 +334,7 @@ impl OriginFetch {
 
     /// Stores a new response, if that is allowed and possible.
     async fn store(&mut self, response: OriginResponse) -> FetchStep {
+        self.yield_to_later_response(response.times.requested).await;
         if let Some(stripes) = response.stripes {
             return Box::pin(self.adopt_striped_head(response, stripes)).await;
         }

@@ -3,8 +3,10 @@
 //!
 //! The kept response may be the only copy, and the fetch has not seen it. The fetch must therefore not remove it, or replace it with an
 //! error or with a head whose slices have not arrived yet.
+//!
+//! A fetch from before a soft purge may be overtaken too, by that of a later client.
 use straightway_cache::CacheError;
-use straightway_caching::Stored;
+use straightway_caching::{Stored, Timestamp};
 
 use super::OriginFetch;
 use super::step::ObtainedResponse;
@@ -47,6 +49,17 @@ impl OriginFetch {
                 self.stale = candidate.response;
                 None
             }
+        }
+    }
+
+    /// Keeps an outdated response from replacing or removing one that a later client has fetched. `requested` is the time of this fetch.
+    pub(super) async fn yield_to_later_response(&mut self, requested: Timestamp) {
+        if let Some(guard) = &self.guard
+            && guard.is_outdated()
+            && Box::pin(self.bodies.has_later_response(&self.request, requested)).await
+        {
+            guard.purge_mark().purge();
+            self.stale = None;
         }
     }
 

@@ -267,6 +267,11 @@ impl LeaderGuard {
         self.flight.purge_mark.record_tags(&[old_head, new_head]);
     }
 
+    /// Whether a soft purge has made later requests fetch their own response.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.flight.is_outdated()
+    }
+
     pub(crate) fn is_purged(&self) -> bool {
         self.flight.purge_mark.is_purged()
     }

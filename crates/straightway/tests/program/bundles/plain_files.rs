@@ -249,6 +249,38 @@ fn overtake_index(refresh: impl Fn(&Node, &Path)) {
 }
 
 #[test]
+fn a_404_from_before_an_upload_leaves_the_response_from_after_it() {
+    let [old, new] = ["old", "new"].map(|word| format!("<metadata>{word}</metadata>"));
+    // A 404 for a name with a plus is not stored, so it would remove the response instead of replacing it.
+    for path in
+        ["/org/acme/tool/maven-metadata.xml", "/org/acme/tool/2+b-SNAPSHOT/tool-2+b-SNAPSHOT.pom"]
+    {
+        let dir = folder();
+        let service = Origin::start();
+        let (held_reply, hold) = Reply::status(404).held();
+        let [old_reply, new_reply] = [&old, &new].map(|body| Reply::ok(body.clone()));
+        service.answers(path, [old_reply, held_reply, new_reply, Reply::status(503)]);
+        service.otherwise(|asked| Reply::status(if asked.method == "PUT" { 201 } else { 404 }));
+        let node = node(dir.path(), "near", &service.url(), &[("maven", "ttl = '0s'")], &[]);
+        let get = || node.client().get(&format!("/maven{path}")).unwrap();
+        get();
+        wait_until_idle(&node);
+        std::thread::scope(|scope| {
+            let early = scope.spawn(get);
+            service.wait_for(path, |asked| asked.len() == 2);
+            let upload = node.client().put("/maven/org/acme/tool/2.0/tool-2.0.jar", b"jar");
+            assert_eq!(upload.unwrap(), 201);
+            assert_eq!(get().body, new.as_bytes(), "{path}");
+            wait_until_idle(&node);
+            hold.release();
+            early.join().unwrap();
+        });
+        wait_until_idle(&node);
+        assert_eq!(get().body, new.as_bytes(), "{path} in an outage");
+    }
+}
+
+#[test]
 fn a_snapshot_that_a_login_has_asked_for_before_a_purge_is_not_stored_as_fresh() {
     let snapshot = "/org/acme/tool/2-SNAPSHOT/tool-2-SNAPSHOT.jar";
     for flags in [&["--soft"][..], &[]] {
