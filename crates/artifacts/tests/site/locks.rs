@@ -16,6 +16,7 @@ use straightway_artifacts::commands::PruneRequest;
 use straightway_artifacts::warm::{KeepDuration, Keeper as _};
 use straightway_testing::{Random, rounds};
 
+use self::refresh::Refresher;
 use self::view::View;
 use crate::node::commands::{CommandResult, targets_in};
 use crate::node::routes::{NAME_LIFETIME, NODE_HOST};
@@ -26,6 +27,7 @@ use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, CatchUp, Pick, Setup};
 use crate::site::Site;
 use crate::world::packages::{LockKind, Package};
+use crate::world::service::HeldPart;
 use crate::world::time::Task;
 use crate::{offline_site, search_with};
 
@@ -51,6 +53,8 @@ enum Step {
     Withdraw(Package),
     /// The service withdraws the version or offers it again. `purge --soft` of the package then spares clients the wait for that change.
     Refresh(Pick, Package),
+    /// The same, or an import, while the service holds back the old index and the old 404 from clients of each member.
+    Overtake(Pick, Package, Refresher, HeldPart),
     /// GitHub has other bytes for a kept asset, until its next release.
     Replace(Package),
     /// The operator denies the version, and lifts that again.
@@ -114,7 +118,7 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
     let step = |number| {
         let pick = random.one_of(&[0, 1, 2, 3]);
         let [version, other] = [(); 2].map(|()| Package(kind, random.one_of(&[0, 1, 2])));
-        match random.below(if number < 2 { 4 } else { 22 }) {
+        match random.below(if number < 2 { 4 } else { 24 }) {
             0..3 if !is_offline => Step::Keep(pick, version),
             0..3 => Step::ImportBoth(pick, version, other),
             3 => Step::Import(pick, version),
@@ -131,6 +135,10 @@ fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
             15 if kind == LockKind::Cargo => Step::MinAge,
             16 | 17 => Step::Export(pick, version),
             18 | 19 => Step::Deny(version),
+            22 | 23 if !is_offline => {
+                let refresher = random.one_of(&Refresher::ALL);
+                Step::Overtake(pick, version, refresher, random.one_of(&HeldPart::ALL))
+            }
             _ => Step::Refresh(pick, version),
         }
     };
@@ -218,6 +226,9 @@ impl Run {
                 self.site.timeline.pass(2 * NAME_LIFETIME);
             }
             Step::Refresh(pick, version) => refresh::change_and_purge_softly(self, pick, version)?,
+            Step::Overtake(pick, version, refresher, part) => {
+                refresh::overtake_fetches(self, pick, version, refresher, part)?;
+            }
             Step::Replace(version) => self.replace_for_a_while(version)?,
             Step::Deny(version) => rules::deny_for_a_while(self, version)?,
             Step::MinAge => rules::set_min_age_for_a_while(self)?,

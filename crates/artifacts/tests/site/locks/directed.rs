@@ -6,6 +6,7 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use straightway_artifacts::warm::{KeepDuration, WarmTarget};
 
+use super::refresh::Refresher;
 use super::{Run, Step, lock_of, prepare_bundles};
 use crate::node::commands::{Bundle, targets_in};
 use crate::node::routes::NAME_LIFETIME;
@@ -14,6 +15,7 @@ use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, CatchUp, Setup};
 use crate::world::catalog::{Repository, sha256};
 use crate::world::packages::{LockKind, Package};
+use crate::world::service::HeldPart;
 use crate::{ONE_TEST, offline_site};
 
 /// Longer than the pause between two scans for lost files.
@@ -97,6 +99,30 @@ fn a_soft_purge_of_a_package_shows_its_change_at_each_member_at_once() {
         let mut private = Run::start(kind, connected_site(1));
         private.make_private();
         private.passes(&steps[..2]);
+    });
+}
+
+#[test]
+fn no_client_gets_an_answer_that_a_soft_purge_has_overtaken() {
+    overtake_with(Refresher::SoftPurge);
+}
+
+#[test]
+fn no_client_gets_an_answer_that_an_import_has_overtaken() {
+    overtake_with(Refresher::Import);
+}
+
+fn overtake_with(refresher: Refresher) {
+    for_each_kind(|kind, [_, new, unkept]| {
+        prepare_bundles(kind);
+        for members in [1, 3] {
+            let mut run = Run::start(kind, connected_site(members));
+            run.passes(&[
+                Step::Keep(0, new),
+                Step::Overtake(1, unkept, refresher, HeldPart::Body),
+                Step::Overtake(2, unkept, refresher, HeldPart::Head),
+            ]);
+        }
     });
 }
 

@@ -1,12 +1,31 @@
-//! An operator purges a package softly. Each member must then show what the service has now, and go on serving what is kept.
-use std::collections::BTreeSet;
+//! An operator purges a package softly, or imports it. Each member must then show what the service has now, and go on serving what is kept.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::Run;
+use super::view::View;
 use crate::node::routes::NAME_LIFETIME;
 use crate::oracle::judge::{Invariant, Violation};
-use crate::scenario::Pick;
+use crate::run::AFTERMATH;
+use crate::scenario::setting::Setting;
+use crate::scenario::{Activation, Pick};
 use crate::world::packages::Package;
+use crate::world::service::HeldPart;
 use crate::world::wall_clock;
+
+/// Long enough for a request to reach the service through any member.
+const REQUEST_TIME: Duration = Duration::from_millis(100);
+
+/// A command that marks a package's indexes as stale.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Refresher {
+    SoftPurge,
+    Import,
+}
+
+impl Refresher {
+    pub(super) const ALL: [Self; 2] = [Self::SoftPurge, Self::Import];
+}
 
 /// Expects that the indexes are stale, as they are after a check.
 pub(super) fn change_and_purge_softly(
@@ -21,13 +40,9 @@ pub(super) fn change_and_purge_softly(
     let began = wall_clock::simulated();
     let had_companions = companions(run)?;
     if !run.site.setup.is_offline {
-        if !run.withdrawn.remove(&changed) {
-            run.withdrawn.insert(changed);
-        }
-        run.kind.publish(&run.site.service, &run.withdrawn);
+        withdraw_or_offer(run, changed);
     }
-    let name = run.kind.name();
-    run.end(run.spawn(pick, |node| async move { node.purge_name_softly(&name).await }))?;
+    purge_softly(run, pick)?;
     run.check_views(false)?;
     let has_companions = companions(run)?;
     Invariant::ViewsAgree.demand(
@@ -42,8 +57,100 @@ pub(super) fn change_and_purge_softly(
     )
 }
 
+/// Expects that the indexes are stale, so that the early clients begin fetches.
+pub(super) fn overtake_fetches(
+    run: &mut Run,
+    pick: Pick,
+    changed: Package,
+    refresher: Refresher,
+    part: HeldPart,
+) -> Result<(), Violation> {
+    if run.kept().is_empty() {
+        return Ok(());
+    }
+    // Clients share only a 404 that may be stored.
+    run.site.edits.insert(Setting::NotFoundTtl);
+    run.site.activate(Activation::Reload)?;
+    let members = 0..run.site.present().len();
+    let offered = if run.withdrawn.contains(&changed) { changed.files().pop() } else { None };
+    let begin_downloads = |run: &Run| -> Vec<_> {
+        let Some((path, _)) = &offered else { return Vec::new() };
+        let begin = |pick| {
+            let path = run.kind.root() + path;
+            run.spawn(pick, |node| async move { Ok(node.download_at(&path).await) })
+        };
+        members.clone().map(begin).collect()
+    };
+
+    run.site.service.state().held_part = Some(part);
+    let begin_view = |pick| run.spawn(pick, |node| View::of(node, run.kind, BTreeSet::new()));
+    let early_views: Vec<_> = members.clone().map(begin_view).collect();
+    let early_downloads = begin_downloads(run);
+    run.site.timeline.pass(REQUEST_TIME);
+    run.site.service.state().held_part = None;
+    Invariant::Sound.demand(
+        run.site.service.state().is_holding() || run.kind.index_path().is_none(),
+        format_args!("no client has begun to fetch the index"),
+    )?;
+
+    withdraw_or_offer(run, changed);
+    match refresher {
+        Refresher::SoftPurge => purge_softly(run, pick)?,
+        Refresher::Import => run.import(pick, &[changed])?,
+    }
+    run.check_views(false)?;
+    let new_lists = lists(run)?;
+    let late_downloads = begin_downloads(run);
+    run.site.timeline.pass(REQUEST_TIME);
+    run.site.service.state().end_delay();
+    for download in late_downloads {
+        let body = run.end(download)?;
+        Invariant::ViewsAgree.demand(
+            body.as_deref().ok() == offered.as_ref().map(|(_, bytes)| &bytes[..]),
+            format_args!(
+                "the file that is offered again has {:?} bytes",
+                body.as_ref().map(Vec::len)
+            ),
+        )?;
+        run.removed.remove(&changed);
+    }
+    early_downloads.into_iter().try_for_each(|download| run.end(download).map(drop))?;
+    early_views.into_iter().try_for_each(|view| run.end(view).map(drop))?;
+
+    // The old index has arrived last. An outage shows which one is stored.
+    run.site.timeline.pass(REQUEST_TIME);
+    run.site.service.state().is_down = true;
+    let stored_lists = lists(run)?;
+    run.site.service.state().is_down = false;
+    run.site.timeline.pass(AFTERMATH);
+    Invariant::ViewsAgree.demand(
+        stored_lists == new_lists,
+        format_args!("the indexes have gone back from {new_lists:?} to {stored_lists:?}"),
+    )
+}
+
+fn withdraw_or_offer(run: &mut Run, version: Package) {
+    if !run.withdrawn.remove(&version) {
+        run.withdrawn.insert(version);
+    }
+    run.kind.publish(&run.site.service, &run.withdrawn);
+}
+
+fn purge_softly(run: &Run, pick: Pick) -> Result<(), Violation> {
+    let name = run.kind.name();
+    run.end(run.spawn(pick, |node| async move { node.purge_name_softly(&name).await })).map(drop)
+}
+
 /// Reads the indexes at each member. Returns whether their other documents agree with them.
 fn companions(run: &Run) -> Result<bool, Violation> {
-    let views = (0..run.site.present().len()).map(|pick| run.view(pick, BTreeSet::new()));
-    Ok(views.collect::<Result<Vec<_>, _>>()?.iter().all(|view| view.has_companion))
+    Ok(views(run)?.iter().all(|view| view.has_companion))
+}
+
+/// What the index of each member lists.
+fn lists(run: &Run) -> Result<Vec<BTreeMap<Package, bool>>, Violation> {
+    Ok(views(run)?.into_iter().map(|view| view.listed).collect())
+}
+
+fn views(run: &Run) -> Result<Vec<View>, Violation> {
+    (0..run.site.present().len()).map(|pick| run.view(pick, BTreeSet::new())).collect()
 }

@@ -104,6 +104,7 @@ impl MirrorSettings {
                 Setting::PrivateLockMirrors if self.is_private(kind) => {
                     route.credentials = Some(HeaderValue::from_static(ROUTE_LOGIN));
                 }
+                Setting::NotFoundTtl => route.policy.not_found_lifetime = Some(NAME_LIFETIME),
                 // The patterns of the other settings are no names of those kinds.
                 Setting::LockMirrors
                 | Setting::DenyLocked(_)
@@ -149,7 +150,6 @@ impl MirrorSettings {
                 route.allow_hosts.push(self.service_url.parse().expect("a host"));
             }
             Setting::Ttl => route.policy.default_lifetime = Some(NAME_LIFETIME / 2),
-            Setting::NotFoundTtl => route.policy.not_found_lifetime = Some(NAME_LIFETIME),
             Setting::ServeStale => route.policy.stale_if_error = Duration::ZERO,
             Setting::StaleWhileRevalidate => {
                 route.policy.stale_while_revalidate = NAME_LIFETIME / 2;
@@ -209,6 +209,7 @@ impl MirrorSettings {
             | Setting::PrivateLockMirrors
             | Setting::MinAge
             | Setting::FurtherOrigin
+            | Setting::NotFoundTtl
             | Setting::NoRoute
             | Setting::OpenRoutes
             | Setting::PythonMirror

@@ -79,6 +79,17 @@ impl LateAnswer {
     }
 }
 
+/// From where on the service holds back a document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HeldPart {
+    Head,
+    Body,
+}
+
+impl HeldPart {
+    pub(crate) const ALL: [Self; 2] = [Self::Head, Self::Body];
+}
+
 /// How a file differs that the service publishes again under its URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rebuild {
@@ -139,6 +150,8 @@ pub(crate) struct ServiceState {
     pub(crate) quota: Option<(Quota, Duration)>,
     /// How it answers the downloads of files for now.
     pub(crate) late_answer: Option<LateAnswer>,
+    /// What it holds back of the `documents` that it is asked for now, and of the 404s for missing ones.
+    pub(crate) held_part: Option<HeldPart>,
     holds: Vec<Hold>,
     pub(crate) list_answer: ListAnswer,
     /// Whether the weights that have only a Xet hash are tagged with the SHA-256 of another model's weights.
@@ -195,8 +208,13 @@ impl ServiceState {
     /// Lets the late answers go on, and holds no further ones back.
     pub(crate) fn end_delay(&mut self) {
         self.late_answer = None;
+        self.held_part = None;
         self.list_answer = ListAnswer::Sent;
         self.holds.clear();
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        !self.holds.is_empty()
     }
 
     pub(crate) fn tagged(&self, repository: Repository) -> Version {
@@ -240,7 +258,7 @@ impl ServiceState {
             self.documents.get(&*percent_decode_str(&asked.target).decode_utf8_lossy())
             && !self.is_down
         {
-            return document.reply(asked);
+            return self.hold_part_of(document.reply(asked));
         }
         let found = Repository::ALL.into_iter().find_map(|repository| {
             Some((repository, path.split_once(&format!("/{}", repository.path()))?.1))
@@ -250,7 +268,7 @@ impl ServiceState {
         let is_hub = found.is_some_and(|(repository, _)| repository.kind() == "huggingface");
         let reply = match found {
             _ if self.is_down && !is_withdrawn => Some(self.outage_answer.reply(is_hub)),
-            None => None,
+            None => Some(self.hold_part_of(Reply::status(404))),
             Some((Repository::Own, rest)) => Some(namesake(rest)),
             Some((Repository::Image, rest)) => self.registry(asked, rest),
             Some((Repository::Package, rest)) => self.npm(asked, rest),
@@ -270,6 +288,17 @@ impl ServiceState {
             }
             _ => reply,
         }
+    }
+
+    fn hold_part_of(&mut self, reply: Reply) -> Reply {
+        let half = reply.body_len() / 2;
+        let (reply, hold) = match self.held_part {
+            None => return reply,
+            Some(HeldPart::Body) if half > 0 => reply.held_at(half),
+            Some(_) => reply.held(),
+        };
+        self.holds.push(hold);
+        reply
     }
 
     fn published(&self, repository: Repository) -> impl Iterator<Item = Version> {
