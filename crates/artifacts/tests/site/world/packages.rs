@@ -145,7 +145,12 @@ impl LockKind {
         match self {
             Self::Cargo => {
                 let config = json!({ "dl": format!("{service_url}{}files", self.root()) });
-                vec![(path, join("", "\n")), ("config.json", config.to_string())]
+                let mut documents = vec![("config.json", config.to_string())];
+                // A registry has no index for a crate without versions.
+                if !packages.is_empty() {
+                    documents.push((path, join("", "\n")));
+                }
+                documents
             }
             Self::Conda => {
                 let rows: BTreeMap<_, _> =
