@@ -53,7 +53,7 @@ enum Step {
     Withdraw(Package),
     /// The service withdraws the version or offers it again. `purge --soft` of the package then spares clients the wait for that change.
     Refresh(Pick, Package),
-    /// The same, or an import, while the service holds back the old index and the old 404 from clients of each member.
+    /// The same, an import or an upload, while the service holds back the old index and the old 404 from clients of each member.
     Overtake(Pick, Package, Refresher, HeldPart),
     /// GitHub has other bytes for a kept asset, until its next release.
     Replace(Package),
@@ -458,7 +458,14 @@ impl Run {
         let has_right_index = match self.kind {
             LockKind::GitHub => true,
             _ if is_offline => view.listed.keys().eq(&view.served),
-            LockKind::Cargo => self.holds.iter().all(is_marked),
+            // The last page stands in for that of a crate without versions.
+            LockKind::Cargo if is_down || self.withdrawn.len() == self.kind.packages().count() => {
+                self.holds.iter().all(is_marked)
+            }
+            LockKind::Cargo => {
+                self.holds.iter().all(is_marked)
+                    && view.listed.keys().eq(&(&published.collect() | &kept))
+            }
             _ => is_down || view.listed.keys().copied().eq(published),
         };
         if has_right_index { Ok(()) } else { Err(Invariant::ViewsAgree) }

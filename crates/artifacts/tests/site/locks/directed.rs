@@ -112,6 +112,11 @@ fn no_client_gets_an_answer_that_an_import_has_overtaken() {
     overtake_with(Refresher::Import);
 }
 
+#[test]
+fn no_client_gets_an_answer_that_an_upload_has_overtaken() {
+    overtake_with(Refresher::Upload);
+}
+
 fn overtake_with(refresher: Refresher) {
     for_each_kind(|kind, [_, new, unkept]| {
         prepare_bundles(kind);
@@ -119,8 +124,8 @@ fn overtake_with(refresher: Refresher) {
             let mut run = Run::start(kind, connected_site(members));
             run.passes(&[
                 Step::Keep(0, new),
-                Step::Overtake(1, unkept, refresher, HeldPart::Body),
-                Step::Overtake(2, unkept, refresher, HeldPart::Head),
+                Step::Overtake(1, unkept, refresher, HeldPart::Head),
+                Step::Overtake(2, unkept, refresher, HeldPart::Body),
             ]);
         }
     });
@@ -349,7 +354,7 @@ fn for_each_kind(test: impl Fn(LockKind, [Package; 3])) {
     }
 }
 
-fn connected_site(members: usize) -> Setup {
+pub(super) fn connected_site(members: usize) -> Setup {
     Setup { is_offline: false, ..offline_site(members) }
 }
 
@@ -381,7 +386,7 @@ impl Run {
     }
 
     #[track_caller]
-    fn passes(&mut self, steps: &[Step]) {
+    pub(super) fn passes(&mut self, steps: &[Step]) {
         if let Err(failure) = self.take_all(steps) {
             panic!("{failure}");
         }

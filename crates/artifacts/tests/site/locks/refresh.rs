@@ -1,30 +1,44 @@
-//! An operator purges a package softly, or imports it. Each member must then show what the service has now, and go on serving what is kept.
+//! An operator purges a package softly, imports it or uploads to it. Each member must then show what the service has now, and go on serving what is kept.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::Request;
+use http::header::AUTHORIZATION;
+use straightway_cache::Purge;
+
 use super::Run;
 use super::view::View;
+use crate::node::commands::CommandResult;
 use crate::node::routes::NAME_LIFETIME;
 use crate::oracle::judge::{Invariant, Violation};
 use crate::run::AFTERMATH;
 use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, Pick};
+use crate::world::catalog::{Repository, VERSIONS};
 use crate::world::packages::Package;
-use crate::world::service::HeldPart;
+use crate::world::service::{Document, GUEST_LOGIN, HeldPart, OPERATOR_LOGIN, SNAPSHOT_TYPE};
+use crate::world::time::Task;
 use crate::world::wall_clock;
 
 /// Long enough for a request to reach the service through any member.
 const REQUEST_TIME: Duration = Duration::from_millis(100);
+const OLD_SNAPSHOT: &[u8] = b"the old snapshot";
+const NEW_SNAPSHOT: &[u8] = b"the new snapshot";
 
-/// A command that marks a package's indexes as stale.
+/// Ends with the bytes, or else the status.
+type Download = Task<CommandResult<Result<Vec<u8>, u16>>>;
+
+/// An action that marks a package's indexes as stale.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Refresher {
     SoftPurge,
     Import,
+    Upload,
 }
 
 impl Refresher {
-    pub(super) const ALL: [Self; 2] = [Self::SoftPurge, Self::Import];
+    pub(super) const ALL: [Self; 3] = [Self::SoftPurge, Self::Import, Self::Upload];
 }
 
 /// Expects that the indexes are stale, as they are after a check.
@@ -82,10 +96,12 @@ pub(super) fn overtake_fetches(
         members.clone().map(begin).collect()
     };
 
+    publish_snapshot(run, OLD_SNAPSHOT);
     run.site.service.state().held_part = Some(part);
     let begin_view = |pick| run.spawn(pick, |node| View::of(node, run.kind, BTreeSet::new()));
     let early_views: Vec<_> = members.clone().map(begin_view).collect();
-    let early_downloads = begin_downloads(run);
+    let mut early_downloads = begin_downloads(run);
+    early_downloads.extend(begin_snapshot_downloads(run));
     run.site.timeline.pass(REQUEST_TIME);
     run.site.service.state().held_part = None;
     Invariant::Sound.demand(
@@ -94,9 +110,12 @@ pub(super) fn overtake_fetches(
     )?;
 
     withdraw_or_offer(run, changed);
+    publish_snapshot(run, NEW_SNAPSHOT);
     match refresher {
         Refresher::SoftPurge => purge_softly(run, pick)?,
-        Refresher::Import => run.import(pick, &[changed])?,
+        // The node would list and serve an imported version even with the old index.
+        Refresher::Import => run.import(pick, &[Package(run.kind, (changed.1 + 1) % VERSIONS)])?,
+        Refresher::Upload => upload(run, pick)?,
     }
     run.check_views(false)?;
     let new_lists = lists(run)?;
@@ -117,8 +136,10 @@ pub(super) fn overtake_fetches(
     early_downloads.into_iter().try_for_each(|download| run.end(download).map(drop))?;
     early_views.into_iter().try_for_each(|view| run.end(view).map(drop))?;
 
-    // The old index has arrived last. An outage shows which one is stored.
     run.site.timeline.pass(REQUEST_TIME);
+    check_and_purge_snapshot(run, pick)?;
+
+    // The old index has arrived last. An outage shows which one is stored.
     run.site.service.state().is_down = true;
     let stored_lists = lists(run)?;
     run.site.service.state().is_down = false;
@@ -139,6 +160,51 @@ fn withdraw_or_offer(run: &mut Run, version: Package) {
 fn purge_softly(run: &Run, pick: Pick) -> Result<(), Violation> {
     let name = run.kind.name();
     run.end(run.spawn(pick, |node| async move { node.purge_name_softly(&name).await })).map(drop)
+}
+
+fn upload(run: &Run, pick: Pick) -> Result<(), Violation> {
+    let request = Request::post(run.kind.root() + run.kind.upload_path())
+        .header(AUTHORIZATION, OPERATOR_LOGIN)
+        .body(Bytes::from_static(b"a version"))
+        .expect("a request");
+    run.site.service.state().takes_uploads = true;
+    let status =
+        run.end(run.spawn(pick, |node| async move { Ok(node.upload(request, None).await) }))?;
+    run.site.service.state().takes_uploads = false;
+    Invariant::Sound.demand(status == 201, format_args!("an upload gets {status}"))
+}
+
+fn publish_snapshot(run: &Run, bytes: &'static [u8]) {
+    if let Some(path) = run.kind.snapshot_path() {
+        let snapshot = Document { media_type: SNAPSHOT_TYPE, bytes: bytes.into() };
+        run.site.service.state().documents.insert(run.kind.root() + path, snapshot);
+    }
+}
+
+/// A client with a login asks each member. The node then fetches the file in two steps, of which the first has the only `GET`.
+fn begin_snapshot_downloads(run: &Run) -> Vec<Download> {
+    let Some(path) = run.kind.snapshot_path() else { return Vec::new() };
+    let begin = |pick| {
+        let path = run.kind.root() + path;
+        run.spawn(pick, |node| async move {
+            Ok(node.download(Repository::Image, &path, Some(GUEST_LOGIN)).await)
+        })
+    };
+    (0..run.site.present().len()).map(begin).collect()
+}
+
+/// The other steps know no snapshot, so it must not stay.
+fn check_and_purge_snapshot(run: &Run, pick: Pick) -> Result<(), Violation> {
+    let Some(path) = run.kind.snapshot_path() else { return Ok(()) };
+    for download in begin_snapshot_downloads(run) {
+        let body = run.end(download)?;
+        Invariant::ViewsAgree.demand(
+            body.as_deref() == Ok(NEW_SNAPSHOT),
+            format_args!("a login gets {:?}", body.as_deref().map(String::from_utf8_lossy)),
+        )?;
+    }
+    let purge = Purge::Prefix(run.site.service.url() + &run.kind.root() + path);
+    run.end(run.spawn(pick, |node| async move { node.purge(purge).await }))
 }
 
 /// Reads the indexes at each member. Returns whether their other documents agree with them.

@@ -85,7 +85,26 @@ impl LockKind {
         }
     }
 
-    /// The rows of such a document, in the form of [`Package::row`].
+    /// The path of a file of the package that changes with each version.
+    pub(crate) fn snapshot_path(self) -> Option<&'static str> {
+        match self {
+            Self::Maven => Some("test/shop/lib/2-SNAPSHOT/lib-2-SNAPSHOT.jar"),
+            Self::GitHub => Some("shop/tool/archive/refs/heads/main.tar.gz"),
+            Self::Cargo | Self::Conda | Self::Apt | Self::Go => None,
+        }
+    }
+
+    /// The path of a write that changes the package, but none of its files.
+    pub(crate) fn upload_path(self) -> &'static str {
+        match self {
+            Self::Cargo => "api/v1/crates/new",
+            Self::Maven => "test/shop/lib/3.0/lib-3.0.jar",
+            Self::GitHub => "shop/tool.git/git-receive-pack",
+            Self::Conda | Self::Apt | Self::Go => "upload",
+        }
+    }
+
+    /// The rows of an index, in the form of [`Package::row`].
     pub(crate) fn rows_in(self, index: &str) -> Vec<Value> {
         let parse = |text| serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
         match self {

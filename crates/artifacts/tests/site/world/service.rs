@@ -26,6 +26,8 @@ pub(crate) const NAMESAKE_BYTES: &[u8] = b"a file of the hub's namesake";
 pub(crate) const NPM_PATH: &str = "/registry";
 /// The same for the Python index.
 pub(crate) const PYTHON_PATH: &str = "/python";
+/// The media type of the [`Document`]s that have no `ETag`.
+pub(crate) const SNAPSHOT_TYPE: &str = "application/x-snapshot";
 const NAMESAKE_COMMIT: &str = "ffffffffffffffffffffffffffffffffffffffff";
 
 pub(crate) struct Service {
@@ -45,8 +47,11 @@ impl Document {
         let digest = sha256(&self.bytes);
         let reply =
             Reply::ranged(asked.field("range"), self.bytes.len(), |part| self.bytes.slice(part))
-                .with(format!("content-type: {}", self.media_type))
-                .with(format!("etag: \"{digest}\""));
+                .with(format!("content-type: {}", self.media_type));
+        if self.media_type == SNAPSHOT_TYPE {
+            return reply;
+        }
+        let reply = reply.with(format!("etag: \"{digest}\""));
         if asked.target.starts_with("/v2/") {
             return reply.with(format!("docker-content-digest: sha256:{digest}"));
         }
@@ -168,6 +173,8 @@ pub(crate) struct ServiceState {
     pub(crate) withdrawn: BTreeSet<Version>,
     /// The documents that a test has published, by their decoded paths.
     pub(crate) documents: BTreeMap<String, Document>,
+    /// Whether it confirms uploads. It stores none.
+    pub(crate) takes_uploads: bool,
     /// The paths that lead to other ones.
     pub(crate) redirects: BTreeMap<String, String>,
     /// The query of the links to tarballs. The weak `ETag` of their page does not cover it.
@@ -245,6 +252,9 @@ impl ServiceState {
 
     fn answer(&mut self, asked: &Asked) -> Reply {
         let path = asked.target.split('?').next().unwrap_or_default().to_ascii_lowercase();
+        if self.takes_uploads && asked.method == "POST" {
+            return Reply::status(201);
+        }
         if path.contains(&format!("/{TEAM}")) || matches!(&*asked.method, "PUT" | "POST") {
             self.stranger_requests.push(path.clone());
             return stranger(asked, &path).unwrap_or_else(|| Reply::status(404));
