@@ -5,6 +5,7 @@ mod directed;
 mod refresh;
 mod rules;
 mod view;
+mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

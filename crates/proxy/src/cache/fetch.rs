@@ -9,6 +9,7 @@ mod refused;
 mod send;
 mod sliced;
 mod stale;
+mod stand_in;
 mod step;
 mod store_decision;
 mod striped;
@@ -35,6 +36,7 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
+use crate::origin::source::ResponseSource;
 use crate::origin::verdict::{ResponseVerdict, may_be_about_signature};
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -42,7 +44,6 @@ use crate::request::ProxyRequest;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{CollapseRole, FetchState, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
-use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
@@ -70,6 +71,8 @@ pub(crate) struct OriginFetch {
     not_stored_reason: Option<Reason>,
     /// How the origin's latest response affects the stale response, for example whether it replaces it or counts as an outage.
     verdict: ResponseVerdict,
+    /// Who has sent the latest response.
+    source: ResponseSource,
     pub(crate) extensions: Extensions,
     /// Whether the client has already waited for another client's fetch without getting a response.
     pub(crate) has_waited: bool,
@@ -115,6 +118,7 @@ impl OriginFetch {
             pending_hint: None,
             not_stored_reason: None,
             verdict: ResponseVerdict::Unrelated,
+            source: ResponseSource::Origin,
             extensions: Extensions::new(),
             has_waited: false,
             owner_role: OwnerRole::Supplies,
@@ -164,7 +168,9 @@ impl OriginFetch {
             {
                 return Ok(obtained);
             }
+            self.set_source(origin_result.as_ref().map_or(ResponseSource::Origin, |it| it.source));
             if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&origin_result, &self.stale)
+                && !matches!(self.verdict, ResponseVerdict::Outage(_))
                 && self.cache.withdraws_kept(&self.request, stale, (head.status, &head.headers))
             {
                 self.verdict = ResponseVerdict::Outage(Failure::Unreachable);
@@ -196,6 +202,7 @@ impl OriginFetch {
         mut self,
         response: OriginResponse,
     ) -> Result<ProxyResponse, ProxyError> {
+        self.set_source(response.source);
         match self.store(response).await {
             FetchStep::Done(obtained) => self.finish(obtained).await,
             // This case does not occur, because only a modified request is ever repeated.
@@ -210,7 +217,7 @@ impl OriginFetch {
         match obtained {
             ObtainedResponse::Cached(grant, result, _first_bytes) => {
                 match respond(&self.cache, &self.request, &grant, result).await {
-                    Ok(response) => Ok(response),
+                    Ok(response) => Ok(self.with_source(response)),
                     Err(_) => {
                         self.cache
                             .bypass(&self.request, self.forward_reason, self.extensions.clone())
@@ -225,7 +232,9 @@ impl OriginFetch {
                     if is_miss { ProxyCacheOutcome::Miss } else { ProxyCacheOutcome::Bypass };
                 let result =
                     CacheResult::new(self.cache_status(response.head.status), served, reason);
-                Ok(ProxyResponse::pass_through(&self.bodies, &self.request, *response, result))
+                let response =
+                    ProxyResponse::pass_through(&self.bodies, &self.request, *response, result);
+                Ok(self.with_source(response))
             }
         }
     }
@@ -516,36 +525,6 @@ impl OriginFetch {
             self.bodies.hints.insert(self.request.key(), UrlHint::ForwardClientRange);
         }
         FetchStep::Retry(FetchPlan::AS_SENT)
-    }
-
-    /// Handles a request that got no response: serves the stale response, repeats the request unchanged, or fails.
-    fn handle_origin_error(&mut self, error: OriginError) -> Result<FetchStep, ProxyError> {
-        let error = Arc::new(error);
-        if let Some(step) = self.serve_stale(Some(&error)) {
-            tracing::debug!(key = self.request.key(), %error, "a stale response is served");
-            return Ok(step);
-        }
-        if matches!(*error, OriginError::Broken(_))
-            && let Some(hint) = self.plan.hint_for_error(&self.request, StatusCode::BAD_GATEWAY)
-        {
-            self.pending_hint = Some(hint);
-            return Ok(FetchStep::Retry(FetchPlan::AS_SENT));
-        }
-        self.bodies.refusals.record_failure(&self.request, &error);
-        self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
-        Err(to_proxy_error(error, self.stale.is_some()))
-    }
-
-    /// Serves the stale response if the origin has failed and serving stale content is allowed. Returns `None` otherwise.
-    fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
-        let ResponseVerdict::Outage(failure) = self.verdict else { return None };
-        let stale = self.stale.as_ref()?;
-        let request = &self.request;
-        let grant = self.cache.grant_in_outage(request, stale, failure)?;
-        self.record_outage(failure, error.map(Arc::as_ref));
-        self.publish(FetchState::Failed(failure, error.cloned()));
-        let result = CacheResult::origin_error(grant.head(), now());
-        Some(FetchStep::cached(grant, result, None))
     }
 
     fn publish(&self, state: FetchState) {

@@ -3,6 +3,7 @@
 //!
 //! Futures of rare cases are boxed, because every request allocates and copies as much state as its largest case needs.
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -399,7 +400,11 @@ impl MissHandler {
             self.skips_collapsing |= self.request.matches_variant(&response.head);
             return None;
         };
-        let reason = Reason::for_fetched(&self.request, forward_reason, &response.head);
+        let reason = if flight.is_stand_in.load(Ordering::Acquire) {
+            Reason::OriginError
+        } else {
+            Reason::for_fetched(&self.request, forward_reason, &response.head)
+        };
         Some(self.serve(&grant, CacheResult::joined(cache_status, reason)).await)
     }
 

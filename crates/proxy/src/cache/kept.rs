@@ -17,7 +17,7 @@ use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::shared::sharing::{CachedResponse, Grant};
-use crate::upstream::StatusClass;
+use crate::upstream::{FromBackup, StatusClass};
 
 /// The warning for a kept file that the service has replaced.
 pub(crate) const REPUBLISHED: &str = "the service has changed a kept file; the node stores no other bytes for it until its keep ends or you remove it";
@@ -62,11 +62,13 @@ impl HttpCache {
                 && self.is_kept_by_commit(request, &stale.head));
         if is_withdrawn {
             self.warn_withdrawn(request, status);
-            if matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE) {
-                self.withdrawal_warnings.lock().insert((StatusCode::GONE, request.key()), ());
-            }
         }
         is_withdrawn
+    }
+
+    /// Remembers for [`Self::take_disappearance`] that a kept response stands in for a 404 or 410.
+    pub(super) fn note_disappearance(&self, request: &ProxyRequest) {
+        self.withdrawal_warnings.lock().insert((StatusCode::GONE, request.key()), ());
     }
 
     /// Whether the kept response at `key` has stood in for a 404 or 410 since the last call.
@@ -130,8 +132,11 @@ impl HttpCache {
                 request.forwarded_headers(),
             );
             let Some(holder_response) = pending_response.await else { return origin_result };
-            if origin_result.is_ok_and(|response| is_withdrawal(request, response.head.status())) {
-                self.origins.hidden_failures.note_withdrawal(request);
+            if let Ok(ProxyResponse { head, .. }) = origin_result
+                && is_withdrawal(request, head.status())
+                && head.extensions().get::<FromBackup>().is_none()
+            {
+                self.note_withdrawal(request, head.status());
             }
             let result = CacheResult::new(
                 CacheStatus::forwarded(Forward::UriMiss),
@@ -142,10 +147,17 @@ impl HttpCache {
         })
     }
 
-    /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content. Also keeps
-    /// `warm` from taking the withdrawal for an outage.
-    pub(crate) fn warn_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
+    /// Keeps `warm` and the package pages from taking the stand-in for withdrawn content for that of an outage.
+    fn note_withdrawal(&self, request: &ProxyRequest, status: StatusCode) {
         self.origins.hidden_failures.note_withdrawal(request);
+        if matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE) {
+            self.note_disappearance(request);
+        }
+    }
+
+    /// Notes that the origin has removed kept content, and warns once per model or image, or once per URL for other content.
+    pub(crate) fn warn_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
+        self.note_withdrawal(request, status);
         let url = request.logged_url();
         let subject = request.preset().zip(request.mirror_request.as_ref()).and_then(
             |(preset, mirror_request)| {

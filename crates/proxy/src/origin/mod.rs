@@ -7,4 +7,5 @@ pub(crate) mod outages;
 pub(crate) mod peers;
 pub(crate) mod response;
 pub(crate) mod service;
+pub(crate) mod source;
 pub(crate) mod verdict;

@@ -2,11 +2,11 @@
 use http::header::CONTENT_LENGTH;
 use http::response;
 use http_body::Body as _;
-use straightway_caching::structured::split;
 use straightway_caching::{
     CACHE_STATUS, ContentRange, Stored, Times, Timestamp, remove_hop_by_hop,
 };
 
+use super::source::{ResponseSource, sender_reports};
 use super::verdict::ResponseVerdict;
 use crate::checksums::VerifiedChecksums;
 use crate::extent::content_range_of;
@@ -30,6 +30,7 @@ pub(crate) struct OriginResponse {
     /// The ID of the member that sent the response as the owner of its key. `None` if it came from an origin, a replica holder or a
     /// previous owner.
     pub(crate) owner: Option<u64>,
+    pub(crate) source: ResponseSource,
     /// Set if another member sent only the headers, because the body is split into slices across the cluster.
     pub(crate) stripes: Option<StripeLayout>,
     /// Checksums of the body, if it comes from a member that has verified it.
@@ -49,6 +50,7 @@ impl OriginResponse {
         if owner.is_some() {
             shorten_cache_status(&mut head.headers);
         }
+        let source = ResponseSource::take_from(&mut head, owner.is_some());
         // Remove the verification header, because it describes the sender's copy. Trust its checksums only if the sender is a cluster
         // member.
         let verified_header =
@@ -64,7 +66,8 @@ impl OriginResponse {
         if let Some(stripes) = stripes {
             head.headers.insert(CONTENT_LENGTH, stripes.len.into());
         }
-        Self { head, body, times: Times::new(requested_at, now()), owner, stripes, checksums }
+        let times = Times::new(requested_at, now());
+        Self { head, body, times, owner, source, stripes, checksums }
     }
 
     /// Whether the response came over a connection authenticated with NTLM or Negotiate. Such a response is private to one client,
@@ -75,11 +78,7 @@ impl OriginResponse {
 
     /// Whether the sending member reports the response as too large to store there.
     pub(crate) fn is_too_large_for_sender(&self) -> bool {
-        let status = self.head.headers.get_all(CACHE_STATUS).iter().next_back();
-        let parameters = status.into_iter().flat_map(|line| split(line.as_bytes(), b';'));
-        parameters
-            .filter_map(|parameter| parameter.trim_ascii().strip_prefix(b"detail="))
-            .any(|detail| detail == Reason::TooLarge.name().as_bytes())
+        sender_reports(&self.head.headers, Reason::TooLarge)
     }
 
     /// Decides how this response affects the cached response for `request`.

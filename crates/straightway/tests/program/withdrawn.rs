@@ -170,6 +170,16 @@ fn a_package_that_is_gone_is_withdrawn() {
 }
 
 #[test]
+fn a_404_that_a_failure_has_left_unconfirmed_counts_the_next_time() {
+    let (registry, site) = start_with_stored(true);
+    registry.origin.answers("/registry/demo", [404, 503, 503, 404].map(Reply::status));
+    refresh_pages(&site, &[]);
+    assert!(named(&site).is_empty());
+    refresh_pages(&site, &[]);
+    assert_eq!(named(&site), NAMES[..1]);
+}
+
+#[test]
 fn other_causes_of_a_missing_version_are_no_withdrawal() {
     let restricted =
         json!({ "versions": {}, "policyRestrictions": { "versions": { "1.1.0": {} } } });
@@ -196,6 +206,29 @@ fn other_causes_of_a_missing_version_are_no_withdrawal() {
         });
         refresh_pages(&site, &[("authorization", "Bearer sees-less")]);
         assert!(named(&site).is_empty(), "a login, kept: {is_kept}");
+    }
+}
+
+#[test]
+fn what_a_backup_origin_lacks_is_not_withdrawn() {
+    for release_count in [1, 0] {
+        let [mut first, backup] = [(); 2].map(|()| Registry::start());
+        backup.releases.lock().truncate(release_count);
+        let route = |kind, path| {
+            let origins = [&first, &backup].map(|registry| registry.origin.url() + path);
+            format!("[[route]]\nmirror = '{kind}'\norigin = {origins:?}\n")
+        };
+        let site = Site::connected(&(route("npm", "/registry/") + &route("pypi", "/simple/")));
+        assert_passed_over(&site, false);
+        keep(&site, &NAMES);
+        first.origin.stop();
+        refresh_pages(&site, &[]);
+        // The second request finds the backup's page in the cache.
+        for path in PAGES {
+            page(&site, path, &[]);
+        }
+        assert_eq!(named(&site), [""; 0], "the backup has {release_count} releases");
+        assert!(!site.log().contains("withdrawn"));
     }
 }
 

@@ -17,6 +17,7 @@ use crate::mirror::entries::{
     EarlyBodies, MirrorEntries, MirrorReader, MirrorResult, NodePath, StepSource, previous_version,
 };
 use crate::mirror::responses::{ResponseDependencies, as_client};
+use crate::origin::source::GONE_HEADER;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -133,7 +134,14 @@ impl<'a> ResourceLookup<'a> {
         let mut request = self.step_request(mirror_request, headers);
         request.stripe_role = self.client_request.stripe_role;
         request.needs_verified = self.client_request.headers.contains_key(ONLY_VERIFIED_HEADER);
-        self.read_entry(&Arc::new(request)).await
+        let request = Arc::new(request);
+        let mut response = self.read_entry(&request).await?;
+        if response.result.reason == Some(Reason::OriginError)
+            && self.entries.cache.take_disappearance(request.key())
+        {
+            response.head.headers_mut().insert(GONE_HEADER, HeaderValue::from_static("?1"));
+        }
+        Ok(response)
     }
 
     /// Finds the name entry, which says what the URL means and that the client may read it, and then the body.
@@ -341,7 +349,7 @@ impl<'a> ResourceLookup<'a> {
         else {
             return Ok(None);
         };
-        if may_be_stale && response.result.served == ProxyCacheOutcome::Hit {
+        if may_be_stale {
             response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
         }
         // Treat an outage status as a miss, because another member returns 504 if it has no cached response.

@@ -47,6 +47,8 @@ pub(crate) struct InFlightFetch {
     /// Whether a soft purge of a mirror's mutable responses has covered its URL. The response is still stored, because each import makes
     /// such a purge, and must not undo a keep that runs beside it.
     is_soft_purged: AtomicBool,
+    /// Whether the response is another member's stand-in for the origin's. Set before the response is published.
+    pub(crate) is_stand_in: AtomicBool,
 }
 
 impl InFlightFetch {
@@ -175,6 +177,7 @@ impl InFlightTable {
             state,
             purge_mark: Arc::default(),
             is_soft_purged: AtomicBool::new(false),
+            is_stand_in: AtomicBool::new(false),
         });
         flights.push(flight.clone());
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use http::header::{AGE, CONTENT_LENGTH, DATE, ETAG};
+use http::header::{CONTENT_LENGTH, DATE, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::record::{RecordReason, StoredRecord};
 use straightway_mirrors::{ReleaseTable, StorageForm};
@@ -18,13 +18,14 @@ use crate::mirror::entries::{RecordReader, StepSource};
 use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::package::made_pages::{PageSource, SourceVersion};
 use crate::mirror::package::release_tables::with_weight;
+use crate::origin::source::FromMember;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::records::WithdrawalChange;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::FromBackup;
 
-/// How long a client that could have a stored page waits for the service to confirm a doubt.
+/// How long a client that could have a stored page waits for each answer that is to confirm a doubt.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The files for which a page contradicts their records.
@@ -103,14 +104,14 @@ impl PackagePages<'_> {
                 PackagePages { lookup: &lookup, ..*self }.settle_doubts(&records).await;
             }
             // The service has just sent this very page, and a slow one could not confirm it in time.
-            if matches!(served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Revalidated)
-                && reason != Some(Reason::OtherMember)
-                && headers.contains_key(ETAG)
-            {
+            if is_first_hand(head, served) && headers.contains_key(ETAG) {
                 self.follow(&records, &listing).await;
             } else if !doubts.own.is_empty() {
-                self.settle_doubts(&records).await;
                 is_fetched = true;
+                // Each 404 behind a kept page is a new answer, although the page stays the same.
+                if !self.settle_doubts(&records).await && reason == Some(Reason::OriginError) {
+                    return None;
+                }
             }
             Some(((), 0))
         };
@@ -120,45 +121,37 @@ impl PackagePages<'_> {
         is_fetched
     }
 
-    /// Asks the service for the page, and has the ledger follow its answer.
-    async fn settle_doubts(&self, records: &RecordReader<'_>) {
+    /// Asks the service for the page, and has the ledger follow its answer. Returns whether there was one.
+    async fn settle_doubts(&self, records: &RecordReader<'_>) -> bool {
+        let Some(listing) = self.current_listing().await else { return false };
+        self.follow(records, &listing).await;
+        true
+    }
+
+    /// Returns what the service lists now. Also renews the stored page.
+    async fn current_listing(&self) -> Option<ReleaseTable> {
+        let failure = "a withdrawal cannot be confirmed";
         let path = self.lookup.node_path();
         let reader = self.lookup.reader();
-        let fetch = async {
-            let failure = "a withdrawal cannot be confirmed";
-            let response = reader.fetch(&path, MirrorStep::Whole).await.ok_or_log(failure)?;
-            // Only `Age` shows that another member has had a hit.
-            let is_hit = response.result.served == ProxyCacheOutcome::Hit
-                || response.result.reason == Some(Reason::OtherMember)
-                    && response.head.headers().contains_key(AGE);
-            if !is_hit {
-                return Some(response);
-            }
-            // The cache does not revalidate a fresh page that has no validator.
+        let fetch = reader.fetch(&path, MirrorStep::Whole);
+        let mut response = timeout(CONFIRM_TIMEOUT, fetch).await.ok()?.ok_or_log(failure)?;
+        // The cache does not revalidate a fresh page that has no validator, and hides a 404 behind a kept page.
+        if !is_first_hand(&response.head, response.result.served) {
             drop(response);
             let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-            self.lookup
-                .source
-                .bypass(&self.lookup.entries.cache, &Arc::new(request))
-                .await
-                .ok_or_log(failure)
-        };
-        let Ok(Some(response)) = timeout(CONFIRM_TIMEOUT, fetch).await else { return };
-        if is_from_backup(&response.head) {
-            return;
+            let request = Arc::new(request);
+            let bypass = self.lookup.source.bypass(&self.lookup.entries.cache, &request);
+            response = timeout(CONFIRM_TIMEOUT, bypass).await.ok()?.ok_or_log(failure)?;
         }
-        let reason = response.result.reason;
-        let listing = if self.is_gone(&response.head, reason) {
+        if is_from_backup(&response.head) {
+            None
+        } else if is_not_found(&response.head) {
             Some(ReleaseTable::gone())
-        } else if is_current_page(&response.head, reason)
-            && let Some(page) = PageSource::current(response)
-        {
-            self.table_of(page).await
+        } else if is_current_page(&response.head, response.result.reason) {
+            self.table_of(PageSource::current(response)?).await
         } else {
             None
-        };
-        let Some(listing) = listing else { return };
-        self.follow(records, &listing).await;
+        }
     }
 
     /// Has the ledger follow a page that the service has just sent.
@@ -239,10 +232,20 @@ impl PackagePages<'_> {
 
     /// Whether the service no longer knows the package. The cache then answers with the kept page, as in an outage.
     fn is_gone(&self, head: &Response<()>, reason: Option<Reason>) -> bool {
-        matches!(head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+        is_not_found(head)
             || reason == Some(Reason::OriginError)
                 && self.lookup.entries.cache.take_disappearance(&self.page_key())
     }
+}
+
+/// Whether an origin has sent the response for this very request. Another member does not tell where its answer is from.
+fn is_first_hand(head: &Response<()>, served: ProxyCacheOutcome) -> bool {
+    use ProxyCacheOutcome::{Bypass, Miss, Revalidated};
+    matches!(served, Miss | Revalidated | Bypass) && head.extensions().get::<FromMember>().is_none()
+}
+
+fn is_not_found(head: &Response<()>) -> bool {
+    matches!(head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
 }
 
 /// A backup origin may lag behind the service.

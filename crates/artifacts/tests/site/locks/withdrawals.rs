@@ -1,0 +1,112 @@
+//! A member may get a crate's index from another one, and must then not take a stored index for the registry's answer.
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::directed::connected_site;
+use super::view::View;
+use super::{Run, Step};
+use crate::ONE_TEST;
+use crate::node::routes::NAME_LIFETIME;
+use crate::run::AFTERMATH;
+use crate::scenario::Pick;
+use crate::world::packages::{LockKind, Package};
+use crate::world::service::HeldPart;
+
+const KIND: LockKind = LockKind::Cargo;
+const NEWEST: Package = Package(KIND, 2);
+const MEMBERS: usize = 3;
+/// Long enough for all members to learn of a withdrawal, but not for the replicas of the index to be renewed.
+const COMMIT_TIME: Duration = Duration::from_millis(20);
+
+#[test]
+fn each_member_notices_that_the_registry_has_dropped_a_crate() {
+    let _alone = ONE_TEST.lock();
+    // Any of them may be the owner of the index.
+    for loser in (0..MEMBERS).map(Some).chain([None]) {
+        for pick in 0..MEMBERS {
+            let mut run = site_with_kept_crate();
+            withdraw(&mut run, KIND.packages());
+            run.site.timeline.pass(2 * NAME_LIFETIME);
+            if let Some(loser) = loser {
+                lose_index(&run, loser);
+            }
+            assert_eq!(yanked_at(&run, pick), run.withdrawn, "at {pick}, lost by {loser:?}");
+            run.check().unwrap_or_else(|violation| panic!("{violation}"));
+        }
+    }
+}
+
+#[test]
+fn a_dropped_crate_is_yanked_for_clients_that_share_a_fetch() {
+    let _alone = ONE_TEST.lock();
+    let mut run = site_with_kept_crate();
+    run.passes(&KIND.packages().map(Step::Withdraw).collect::<Vec<_>>());
+    for pick in 0..MEMBERS {
+        let views = [(); 3].map(|()| run.spawn(pick, |node| View::of(node, KIND, BTreeSet::new())));
+        for view in views {
+            assert_eq!(yanked_in(run.end(view).expect("a view")), run.withdrawn, "at {pick}");
+        }
+    }
+}
+
+#[test]
+fn a_dropped_crate_stays_yanked_while_the_registry_is_silent() {
+    let _alone = ONE_TEST.lock();
+    let mut run = site_with_kept_crate();
+    run.passes(&KIND.packages().map(Step::Withdraw).collect::<Vec<_>>());
+    for pick in 0..MEMBERS {
+        run.site.service.state().held_part = Some(HeldPart::Head);
+        lose_index(&run, pick);
+        assert_eq!(yanked_at(&run, pick), run.withdrawn, "at {pick}");
+        run.site.service.state().end_delay();
+        run.site.timeline.pass(AFTERMATH);
+        run.check().unwrap_or_else(|violation| panic!("{violation}"));
+    }
+}
+
+#[test]
+fn the_owners_fresh_index_does_not_undo_a_later_withdrawal() {
+    let _alone = ONE_TEST.lock();
+    for (first, second) in (0..MEMBERS).map(|pick| (pick, (pick + 1) % MEMBERS)) {
+        let mut run = site_with_kept_crate();
+        run.check_views(false).unwrap_or_else(|violation| panic!("{violation}"));
+        withdraw(&mut run, [NEWEST]);
+        // The first member cannot reach the owner, so it alone gets the new index.
+        lose_index(&run, first);
+        run.site.network.drops_requests.store(true, Ordering::Relaxed);
+        assert_eq!(yanked_at(&run, first), run.withdrawn, "at {first}");
+        run.site.network.drops_requests.store(false, Ordering::Relaxed);
+        run.site.timeline.pass(COMMIT_TIME);
+        lose_index(&run, second);
+        run.view(second, BTreeSet::new()).expect("a view");
+        run.site.timeline.pass(COMMIT_TIME);
+        assert_eq!(yanked_at(&run, first), run.withdrawn, "after a client of {second}");
+    }
+}
+
+/// The index is stale at each member.
+fn site_with_kept_crate() -> Run {
+    let mut run = Run::start(KIND, connected_site(MEMBERS));
+    run.passes(&[Step::Keep(0, NEWEST)]);
+    run
+}
+
+fn withdraw(run: &mut Run, versions: impl IntoIterator<Item = Package>) {
+    run.withdrawn.extend(versions);
+    KIND.publish(&run.site.service, &run.withdrawn);
+}
+
+fn lose_index(run: &Run, member: usize) {
+    let path = KIND.index_path().expect("an index");
+    run.site.lose_keys(member, run.site.keys(member).into_iter().filter(|key| key.contains(path)));
+}
+
+fn yanked_at(run: &Run, pick: Pick) -> BTreeSet<Package> {
+    yanked_in(run.view(pick, BTreeSet::new()).expect("a view"))
+}
+
+fn yanked_in(mut view: View) -> BTreeSet<Package> {
+    view.listed.retain(|_, is_yanked| *is_yanked);
+    view.listed.into_keys().collect()
+}
