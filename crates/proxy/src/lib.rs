@@ -73,7 +73,7 @@ pub use store::attributes::is_response;
 pub use store::missed::MissedPurgeCause;
 pub use store::purge::may_cover_responses;
 pub use store::responses::ResponseStore;
-pub use store::soft_purges::pointer_rule;
+pub use store::soft_purges::{name_rule, pointer_rule};
 pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use straightway_arrival::BackgroundHasher;
 pub use upstream::counters::{

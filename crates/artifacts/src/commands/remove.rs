@@ -11,8 +11,8 @@ use straightway_ledger::{
     HistoryNote, HistoryTarget, Item, ItemId, Ledger, NamedDiscard, NewTag, Removal, TagEntry,
 };
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::{Routes, name_rule};
 
 use super::cache_purge::CachePurger;
 use super::kept_names::KeptNames;
@@ -151,9 +151,12 @@ impl Remover {
             }
             let mut purged_count = plan.objects;
             let mut is_leased = false;
+            // The plan has only the stored keys, but fetches for others may be running.
+            let running_fetches = Purge::Prefix(name_rule(name));
             if is_soft {
+                let purges = plan.names.iter().chain([&running_fetches]);
                 let soft_purges: Vec<_> =
-                    plan.names.iter().map(|purge| self.caches.mark_stale(purge)).collect();
+                    purges.map(|purge| self.caches.mark_stale(purge)).collect();
                 stream::iter(soft_purges)
                     .buffer_unordered(MAX_CONCURRENT_PURGES)
                     .try_collect::<()>()
@@ -176,6 +179,10 @@ impl Remover {
                 self.purge_unused(&removal.discards).await?;
             }
             ledger.unnamed_blobs.add(deferred_blobs);
+            // The removal has happened, also on a full disk.
+            if !is_soft && let Err(error) = self.caches.mark_stale(&running_fetches).await {
+                tracing::warn!(%name, %error, "a response from before the removal may still be stored");
+            }
             Ok(ArtifactRemoval {
                 removed,
                 purged: purged_count,

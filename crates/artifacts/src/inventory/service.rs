@@ -190,10 +190,8 @@ impl<'a> Inventory<'a> {
                 continue;
             }
             for key in &repository.keys {
-                // GitHub grants no access by package, but its paths begin with the repository.
                 let folder = name.kind.package_folder(&key.place());
-                let folder = folder.unwrap_or_else(|| format!("{}/", repository.name));
-                prefixes.insert(format!("{}{folder}", key.root()));
+                prefixes.extend(folder.map(|folder| format!("{}{folder}", key.root())));
             }
         }
         Ok(prefixes.iter().map(|prefix| Purge::Prefix(pointer_rule(prefix))).collect())

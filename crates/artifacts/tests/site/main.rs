@@ -38,6 +38,7 @@ mod overtaken;
 mod own_packages;
 mod owners;
 mod pruning;
+mod purged_names;
 mod pushes;
 mod races;
 #[cfg(target_env = "gnu")]

@@ -146,8 +146,10 @@ impl HttpCache {
             Some(IndexComparison::NeedsRevalidation(since_ms)) => {
                 Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))
             }
-            _ => soft_purges
-                .stale_copy_if_purged(request.key(), head, || request.mutable_url(head.status())),
+            _ => {
+                let pointer = request.is_for_pointer(head.status()).then_some(request);
+                soft_purges.stale_copy_if_purged(request.key(), head, pointer)
+            }
         };
         if let Some(stale_head) = stale_head
             && !request.is_for_shared_body()

@@ -8,7 +8,7 @@ use straightway_mirrors::FreshnessClass;
 
 use super::ProxyRequest;
 use super::mirrored::{DIGEST_HEADER, MirrorStep};
-use crate::route::LifetimeRule;
+use crate::route::{LifetimeRule, LocatedResource};
 
 /// The result of comparing a cached response with the package index that the client has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,17 +72,17 @@ impl ProxyRequest {
             .eq(percent_decode_str(self.original.path_and_query.path()))
     }
 
-    /// Returns the response's URL if a write to the repository could invalidate the response. That is the case for a mirror's mutable
-    /// resources, such as tags, and for cached errors such as 404.
-    pub(crate) fn mutable_url(&self, status: StatusCode) -> Option<&str> {
-        let located = &self.mirror_request.as_ref()?.located;
-        (located.resource.class == FreshnessClass::Revalidate || status != StatusCode::OK)
-            .then_some(&located.target.key)
+    /// Whether a write to the repository could invalidate a response with `status`. That is the case for a mirror's mutable resources,
+    /// such as tags, and for cached errors such as 404.
+    pub(crate) fn is_for_pointer(&self, status: StatusCode) -> bool {
+        self.located_resource().is_some_and(|located| {
+            located.resource.class == FreshnessClass::Revalidate || status != StatusCode::OK
+        })
     }
 
-    /// Returns the URL if the request is for a mirror's resource, and not for the shared body to which that leads.
-    pub(crate) fn resource_url(&self) -> Option<&str> {
+    /// Returns the mirror's resource, unless the request is for the shared body to which that leads.
+    pub(crate) fn located_resource(&self) -> Option<&LocatedResource> {
         let located = &self.mirror_request.as_ref()?.located;
-        (!self.is_for_shared_body()).then_some(&located.target.key)
+        (!self.is_for_shared_body()).then_some(located)
     }
 }

@@ -109,7 +109,7 @@ impl ResponseStore {
             return Ok(None);
         }
         // Apply soft purges to the headers before sending them, because a new member does not know the soft purges from before it joined.
-        let stale_head = self.soft_purges.stale_copy_if_purged(&object.key, &entry.head, || None);
+        let stale_head = self.soft_purges.stale_copy_if_purged(&object.key, &entry.head, None);
         let head = stale_head.as_ref().unwrap_or(&entry.head).to_bytes();
         let mut header = ReplicaHeader {
             applied: applied_index,

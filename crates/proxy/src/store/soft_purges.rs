@@ -11,6 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use straightway_cache::Purge;
 use straightway_caching::{Stored, Timestamp};
+use straightway_mirrors::{ArtifactName, RequestedArtifact};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -18,6 +19,7 @@ use super::replace::replace_file;
 use super::soft_rules::{POINTER_RULE_PREFIX, SoftPurgeRules};
 use super::tags::tags;
 use crate::clock::now_ms;
+use crate::request::ProxyRequest;
 
 /// The timeout for writing the soft purge rules to their file.
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -83,22 +85,22 @@ impl SoftPurges {
         self.newest_ms.load(Ordering::Acquire)
     }
 
-    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `mutable_url` returns the URL if the
+    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `pointer` is its request if the
     /// response is a mirror's mutable resource, such as a tag.
-    pub(crate) fn stale_copy_if_purged<'a>(
+    pub(crate) fn stale_copy_if_purged(
         &self,
         key: &str,
         head: &Stored,
-        mutable_url: impl FnOnce() -> Option<&'a str>,
+        pointer: Option<&ProxyRequest>,
     ) -> Option<Stored> {
         let requested_ms = head.times().requested.unix_ms();
         if requested_ms > self.newest_ms.load(Ordering::Acquire) {
             return None;
         }
         let rules = self.rules.load();
-        let url_purged_ms =
-            mutable_url().map_or(0, |url| rules.newest_by_prefix(&pointer_rule(url)));
-        let purged_ms = rules.newest_for(key, || tags(head)).max(url_purged_ms);
+        let purged_ms = (pointer.into_iter().flat_map(narrowest_rules))
+            .map(|rule| rules.newest_by_prefix(&rule))
+            .fold(rules.newest_for(key, || tags(head)), u64::max);
         // Cap the purge time at the current time, because the clock may have been set back since the purge.
         (requested_ms <= purged_ms)
             .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
@@ -160,9 +162,37 @@ pub fn pointer_rule(url: &str) -> String {
     format!("{POINTER_RULE_PREFIX}{}", url.to_ascii_lowercase())
 }
 
-/// Whether `prefix` is a [`pointer_rule`] that covers the mutable responses of `url`.
-pub(crate) fn pointer_rule_covers(prefix: &str, url: &str) -> bool {
-    prefix.starts_with(POINTER_RULE_PREFIX) && pointer_rule(url).starts_with(prefix)
+/// Returns the [`pointer_rule`] for the resources that `name` selects, at any URL and any mirror of its kind.
+pub fn name_rule(name: &ArtifactName) -> String {
+    let ArtifactName { kind, repository, version, is_beginning } = name;
+    let end = match version {
+        _ if *is_beginning => String::new(),
+        Some(version) => format!("#{version}#"),
+        None => "#".to_owned(),
+    };
+    pointer_rule(&format!("{}:{repository}{end}", kind.about().name))
+}
+
+/// Whether `prefix` is a [`pointer_rule`] that covers the mutable responses to `request`.
+pub(crate) fn pointer_rule_covers(prefix: &str, request: &ProxyRequest) -> bool {
+    prefix.starts_with(POINTER_RULE_PREFIX)
+        && narrowest_rules(request).iter().any(|rule| rule.starts_with(prefix))
+}
+
+/// The rules for the URL and the names of a mirror's resource. Each [`pointer_rule`] that covers the resource is a prefix of one of them.
+fn narrowest_rules(request: &ProxyRequest) -> Vec<String> {
+    let Some((kind, located)) = request.preset().zip(request.located_resource()) else {
+        return Vec::new();
+    };
+    let mut rules = vec![pointer_rule(&located.target.key)];
+    if let Some(RequestedArtifact { repository, version, .. }) = kind.subject(&located.place) {
+        let short_name = kind.short_name(&repository).map(str::to_owned);
+        rules.extend(short_name.into_iter().chain([repository]).map(|repository| {
+            let version = version.clone();
+            name_rule(&ArtifactName { kind, repository, version, is_beginning: false })
+        }));
+    }
+    rules
 }
 
 fn read(path: &Path) -> io::Result<SoftPurgeRules> {

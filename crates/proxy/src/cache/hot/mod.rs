@@ -190,7 +190,7 @@ pub(crate) fn insert_response(
     // entry.
     let soft_purge_count = cache.store.soft_purges.update_count();
     if !is_only_match
-        || cache.store.soft_purges.stale_copy_if_purged(request.key(), head, || None).is_some()
+        || cache.store.soft_purges.stale_copy_if_purged(request.key(), head, None).is_some()
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK

@@ -66,7 +66,7 @@ impl InFlightFetch {
             FetchState::Stored(response, _) => response.head.status(),
             _ => StatusCode::OK,
         };
-        self.leader_request.mutable_url(status).is_some()
+        self.leader_request.is_for_pointer(status)
     }
 
     /// Waits until the response headers arrive or the fetch ends, and returns the new state. The caller counts as a waiting client until
@@ -225,8 +225,7 @@ impl InFlightTable {
             match purged {
                 Purge::Key(purged) if **key != **purged => {}
                 Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {
-                    let url = flight.leader_request.resource_url();
-                    if url.is_some_and(|url| pointer_rule_covers(prefix, url)) {
+                    if pointer_rule_covers(prefix, &flight.leader_request) {
                         flight.is_soft_purged.store(true, Ordering::Release);
                     }
                 }
