@@ -71,7 +71,7 @@ pub(crate) struct OriginFetch {
     not_stored_reason: Option<Reason>,
     /// How the origin's latest response affects the stale response, for example whether it replaces it or counts as an outage.
     verdict: ResponseVerdict,
-    /// Who has sent the latest response.
+    /// The source of the latest response.
     source: ResponseSource,
     pub(crate) extensions: Extensions,
     /// Whether the client has already waited for another client's fetch without getting a response.

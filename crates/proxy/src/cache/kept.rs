@@ -147,7 +147,7 @@ impl HttpCache {
         })
     }
 
-    /// Keeps `warm` and the package pages from taking the stand-in for withdrawn content for that of an outage.
+    /// Tells `warm` and the package pages that the cause of a stand-in is a withdrawal, and not an outage.
     fn note_withdrawal(&self, request: &ProxyRequest, status: StatusCode) {
         self.origins.hidden_failures.note_withdrawal(request);
         if matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE) {

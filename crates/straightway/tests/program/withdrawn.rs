@@ -1,4 +1,6 @@
 //! A version that its service has withdrawn is named, and only clients that pin it get it.
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use serde_json::{Value, json};
 use straightway_testing::http::Client;
 
@@ -171,12 +173,20 @@ fn a_package_that_is_gone_is_withdrawn() {
 
 #[test]
 fn a_404_that_a_failure_has_left_unconfirmed_counts_the_next_time() {
-    let (registry, site) = start_with_stored(true);
-    registry.origin.answers("/registry/demo", [404, 503, 503, 404].map(Reply::status));
-    refresh_pages(&site, &[]);
-    assert!(named(&site).is_empty());
-    refresh_pages(&site, &[]);
-    assert_eq!(named(&site), NAMES[..1]);
+    for fields in [&[][..], &[("authorization", LOGIN)]] {
+        let (registry, site) = start_with_stored(true);
+        page(&site, PAGES[0], fields);
+        // The node confirms with two requests without a login: one through its cache, and one past it.
+        let request_count = AtomicUsize::new(0);
+        registry.origin.decides("/registry/demo", move |_| {
+            let is_confirmation = matches!(request_count.fetch_add(1, Ordering::SeqCst), 1 | 2);
+            Reply::status(if is_confirmation { 503 } else { 404 })
+        });
+        refresh_pages(&site, fields);
+        assert!(named(&site).is_empty(), "{fields:?}");
+        refresh_pages(&site, fields);
+        assert_eq!(named(&site), NAMES[..1], "{fields:?}");
+    }
 }
 
 #[test]

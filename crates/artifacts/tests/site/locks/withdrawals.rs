@@ -4,14 +4,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::directed::connected_site;
+use super::refresh::Refresher;
 use super::view::View;
 use super::{Run, Step};
 use crate::ONE_TEST;
 use crate::node::routes::NAME_LIFETIME;
 use crate::run::AFTERMATH;
-use crate::scenario::Pick;
+use crate::scenario::setting::Setting;
+use crate::scenario::{Activation, Pick};
 use crate::world::packages::{LockKind, Package};
-use crate::world::service::HeldPart;
+use crate::world::service::{HeldPart, SPARE_PATH};
 
 const KIND: LockKind = LockKind::Cargo;
 const NEWEST: Package = Package(KIND, 2);
@@ -82,6 +84,55 @@ fn the_owners_fresh_index_does_not_undo_a_later_withdrawal() {
         run.view(second, BTreeSet::new()).expect("a view");
         run.site.timeline.pass(COMMIT_TIME);
         assert_eq!(yanked_at(&run, first), run.withdrawn, "after a client of {second}");
+    }
+}
+
+#[test]
+fn an_index_that_was_on_its_way_does_not_undo_a_later_withdrawal() {
+    let _alone = ONE_TEST.lock();
+    for members in [1, MEMBERS] {
+        let mut run = Run::start(KIND, connected_site(members));
+        run.passes(&[
+            Step::Keep(0, NEWEST),
+            Step::Withdraw(Package(KIND, 0)),
+            Step::Withdraw(Package(KIND, 1)),
+            Step::Overtake(1, NEWEST, Refresher::SoftPurge, HeldPart::Head),
+        ]);
+    }
+}
+
+#[test]
+fn one_answer_of_the_registry_is_enough_for_each_member() {
+    let _alone = ONE_TEST.lock();
+    for pick in 0..MEMBERS {
+        let mut run = site_with_kept_crate();
+        withdraw(&mut run, [NEWEST]);
+        run.site.service.state().held_part = Some(HeldPart::Head);
+        let view = run.spawn(pick, |node| View::of(node, KIND, BTreeSet::new()));
+        assert!(
+            run.site.timeline.run_until(NAME_LIFETIME, || run.site.service.state().is_holding())
+        );
+        run.site.service.state().is_down = true;
+        run.site.service.state().end_delay();
+        assert_eq!(yanked_in(run.end(view).expect("a view")), run.withdrawn, "at {pick}");
+    }
+}
+
+#[test]
+fn no_member_withdraws_what_a_backup_origin_lacks() {
+    let _alone = ONE_TEST.lock();
+    let index = KIND.root() + KIND.index_path().expect("an index");
+    for pick in 0..MEMBERS {
+        let mut run = site_with_kept_crate();
+        run.site.edits.insert(Setting::FurtherOrigin);
+        run.site.activate(Activation::Reload).expect("a reload");
+        KIND.publish(&run.site.service, &BTreeSet::from([NEWEST]));
+        let mut service = run.site.service.state();
+        let old_index = service.documents[&index].clone();
+        service.documents.insert(format!("{SPARE_PATH}{index}"), old_index);
+        service.is_down = true;
+        drop(service);
+        assert_eq!(yanked_at(&run, pick), BTreeSet::new(), "at {pick}");
     }
 }
 

@@ -13,7 +13,7 @@ use crate::scenario::setting::Setting;
 use crate::world::catalog::Repository;
 use crate::world::packages::{LockKind, SECOND_CRATE_MS};
 use crate::world::releases::TEAM;
-use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN};
+use crate::world::service::{NPM_PATH, PYTHON_PATH, ROUTE_LOGIN, SPARE_PATH};
 
 /// The host by which clients know every member.
 pub(crate) const NODE_HOST: &str = "node.test";
@@ -80,7 +80,7 @@ impl MirrorSettings {
         };
         let mut origins = vec![format!("{}{path}", self.service_url)];
         if self.edits.contains(&Setting::FurtherOrigin) {
-            origins.push(format!("{}/spare{path}", self.service_url));
+            origins.push(format!("{}{SPARE_PATH}{path}", self.service_url));
         }
         let origins = origins.iter().map(|url| url.parse().expect("an origin")).collect();
         let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
@@ -107,6 +107,7 @@ impl MirrorSettings {
                 Setting::NotFoundTtl => route.policy.not_found_lifetime = Some(NAME_LIFETIME),
                 // The patterns of the other settings are no names of those kinds.
                 Setting::LockMirrors
+                | Setting::FurtherOrigin
                 | Setting::DenyLocked(_)
                 | Setting::DenyImage(_)
                 | Setting::MinAgeOfCrates

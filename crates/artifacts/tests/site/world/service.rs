@@ -26,6 +26,8 @@ pub(crate) const NAMESAKE_BYTES: &[u8] = b"a file of the hub's namesake";
 pub(crate) const NPM_PATH: &str = "/registry";
 /// The same for the Python index.
 pub(crate) const PYTHON_PATH: &str = "/python";
+/// What a route's further origin has before its path. Its documents outlast an outage.
+pub(crate) const SPARE_PATH: &str = "/spare";
 /// The media type of the [`Document`]s that have no `ETag`.
 pub(crate) const SNAPSHOT_TYPE: &str = "application/x-snapshot";
 const NAMESAKE_COMMIT: &str = "ffffffffffffffffffffffffffffffffffffffff";
@@ -266,7 +268,7 @@ impl ServiceState {
         }
         if let Some(document) =
             self.documents.get(&*percent_decode_str(&asked.target).decode_utf8_lossy())
-            && !self.is_down
+            && (!self.is_down || path.starts_with(SPARE_PATH))
         {
             return self.hold_part_of(document.reply(asked));
         }

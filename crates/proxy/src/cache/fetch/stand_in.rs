@@ -1,4 +1,4 @@
-//! What a fetch answers if the origin does not: its own stale response, or what another member or a backup origin has sent.
+//! Stand-ins for the origin's response: the fetch's own stale response, that of another member, or the response of a backup origin.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use crate::cache::plan::FetchPlan;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
 use crate::origin::hidden_failures::HIDDEN_FAILURE_HEADER;
-use crate::origin::source::{FromMember, ResponseSource};
+use crate::origin::source::{ResponseSource, SecondHand};
 use crate::origin::verdict::ResponseVerdict;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -54,7 +54,7 @@ impl OriginFetch {
         Some(FetchStep::cached(grant, result, None))
     }
 
-    /// Notes who has sent the latest response. Only a mirror has use for that.
+    /// Notes the source of the latest response. Only a mirror has use for it.
     pub(super) fn set_source(&mut self, source: ResponseSource) {
         if !self.request.is_mirror_step() {
             return;
@@ -66,13 +66,13 @@ impl OriginFetch {
         }
     }
 
-    /// Tells a mirror who has answered. Another member's stand-in counts as one here too, so that all members pick the same substitutes.
+    /// Tells a mirror the source. Another member's stand-in counts as one here too, so that all members pick the same substitutes.
     pub(super) fn with_source(&self, mut response: ProxyResponse) -> ProxyResponse {
         let request = &self.request;
         match self.source {
             ResponseSource::Origin => {}
             ResponseSource::Backup => drop(response.head.extensions_mut().insert(FromBackup)),
-            ResponseSource::Member => drop(response.head.extensions_mut().insert(FromMember)),
+            ResponseSource::SecondHand => drop(response.head.extensions_mut().insert(SecondHand)),
             ResponseSource::MemberStandIn { is_gone } => {
                 response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
                 // If there is a failure, the other member has named it.

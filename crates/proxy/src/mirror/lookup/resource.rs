@@ -17,7 +17,7 @@ use crate::mirror::entries::{
     EarlyBodies, MirrorEntries, MirrorReader, MirrorResult, NodePath, StepSource, previous_version,
 };
 use crate::mirror::responses::{ResponseDependencies, as_client};
-use crate::origin::source::GONE_HEADER;
+use crate::origin::source::tell_member;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
@@ -136,11 +136,9 @@ impl<'a> ResourceLookup<'a> {
         request.needs_verified = self.client_request.headers.contains_key(ONLY_VERIFIED_HEADER);
         let request = Arc::new(request);
         let mut response = self.read_entry(&request).await?;
-        if response.result.reason == Some(Reason::OriginError)
-            && self.entries.cache.take_disappearance(request.key())
-        {
-            response.head.headers_mut().insert(GONE_HEADER, HeaderValue::from_static("?1"));
-        }
+        let is_gone = response.result.reason == Some(Reason::OriginError)
+            && self.entries.cache.take_disappearance(request.key());
+        tell_member(&mut response.head, is_gone);
         Ok(response)
     }
 

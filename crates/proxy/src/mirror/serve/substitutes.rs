@@ -151,6 +151,8 @@ impl<'a> Substitutes<'a> {
         early_result: Option<MirrorResult>,
         mut response_future: Pin<&mut impl Future<Output = MirrorResult>>,
     ) -> MirrorResult {
+        let record_source = self.lookup.entries.cache.record_source();
+        let record_watch = record_source.and_then(|source| source.watch_changes());
         let timely_result = match early_result {
             None => tokio::time::timeout(SUBSTITUTE_DELAY, response_future.as_mut()).await.ok(),
             early_result => early_result,
@@ -170,7 +172,11 @@ impl<'a> Substitutes<'a> {
         if self.may_differ_from_service()
             && let Ok(response) = &result
             && let outcome = (response.result.served, response.result.reason)
-            && self.pages().note_withdrawals(&response.head, outcome).boxed().await
+            && self
+                .pages()
+                .note_withdrawals(&response.head, outcome, record_watch.as_ref())
+                .boxed()
+                .await
         {
             result = self.lookup.resolve_and_send().boxed().await;
         }

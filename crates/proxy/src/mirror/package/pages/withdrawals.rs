@@ -13,12 +13,13 @@ use straightway_mirrors::{ReleaseTable, StorageForm};
 use tokio::time::timeout;
 
 use super::PackagePages;
+use crate::changes::ChangeSnapshot;
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::{RecordReader, StepSource};
 use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::package::made_pages::{PageSource, SourceVersion};
 use crate::mirror::package::release_tables::with_weight;
-use crate::origin::source::FromMember;
+use crate::origin::source::SecondHand;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::records::WithdrawalChange;
@@ -39,10 +40,12 @@ struct Doubts {
 
 impl PackagePages<'_> {
     /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was fetched again.
+    /// `record_watch` has begun with the request.
     pub(crate) async fn note_withdrawals(
         &self,
         head: &Response<()>,
         (served, reason): (ProxyCacheOutcome, Option<Reason>),
+        record_watch: Option<&ChangeSnapshot>,
     ) -> bool {
         if self.lookup.client_request.is_offline()
             || is_from_backup(head)
@@ -88,8 +91,13 @@ impl PackagePages<'_> {
         if doubts.own.is_empty() && !doubts.needs_public_page {
             return false;
         }
+        // A slow service could not confirm in time what it has just sent. But a record that has changed meanwhile may be newer than that.
+        let is_confirmed = is_first_hand(head, served)
+            && headers.contains_key(ETAG)
+            && record_watch.is_some_and(ChangeSnapshot::is_unchanged);
         let mut is_fetched = false;
         let settle = async {
+            let mut is_answered = true;
             if doubts.needs_public_page {
                 let mirror_request = MirrorRequest {
                     credentials: None,
@@ -101,19 +109,17 @@ impl PackagePages<'_> {
                     source: self.lookup.source.clone(),
                     ..*self.lookup
                 };
-                PackagePages { lookup: &lookup, ..*self }.settle_doubts(&records).await;
+                let public_page = PackagePages { lookup: &lookup, ..*self };
+                is_answered = public_page.settle_doubts(&records).await;
             }
-            // The service has just sent this very page, and a slow one could not confirm it in time.
-            if is_first_hand(head, served) && headers.contains_key(ETAG) {
+            if is_confirmed {
                 self.follow(&records, &listing).await;
             } else if !doubts.own.is_empty() {
                 is_fetched = true;
-                // Each 404 behind a kept page is a new answer, although the page stays the same.
-                if !self.settle_doubts(&records).await && reason == Some(Reason::OriginError) {
-                    return None;
-                }
+                is_answered &= self.settle_doubts(&records).await;
             }
-            Some(((), 0))
+            // Each 404 behind a kept page is a new answer, although the page stays the same.
+            (is_answered || reason != Some(Reason::OriginError)).then_some(((), 0))
         };
         // A doubt may stay, so each is raised only once for each answer of the service.
         let occasion = (version, headers.get(DATE), &doubts);
@@ -238,10 +244,10 @@ impl PackagePages<'_> {
     }
 }
 
-/// Whether an origin has sent the response for this very request. Another member does not tell where its answer is from.
+/// Whether an origin has sent the response for this very request.
 fn is_first_hand(head: &Response<()>, served: ProxyCacheOutcome) -> bool {
     use ProxyCacheOutcome::{Bypass, Miss, Revalidated};
-    matches!(served, Miss | Revalidated | Bypass) && head.extensions().get::<FromMember>().is_none()
+    matches!(served, Miss | Revalidated | Bypass) && head.extensions().get::<SecondHand>().is_none()
 }
 
 fn is_not_found(head: &Response<()>) -> bool {
