@@ -179,7 +179,7 @@ impl Remover {
                 self.purge_unused(&removal.discards).await?;
             }
             ledger.unnamed_blobs.add(deferred_blobs);
-            // The removal has happened, also on a full disk.
+            // Only warn, because the removal is committed. It must also succeed on a full disk.
             if !is_soft && let Err(error) = self.caches.mark_stale(&running_fetches).await {
                 tracing::warn!(%name, %error, "a response from before the removal may still be stored");
             }
