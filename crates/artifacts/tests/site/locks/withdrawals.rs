@@ -13,7 +13,7 @@ use crate::run::AFTERMATH;
 use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, Pick};
 use crate::world::packages::{LockKind, Package};
-use crate::world::service::{HeldPart, SPARE_PATH};
+use crate::world::service::{Document, HeldPart, SNAPSHOT_TYPE, SPARE_PATH};
 
 const KIND: LockKind = LockKind::Cargo;
 const NEWEST: Package = Package(KIND, 2);
@@ -121,19 +121,47 @@ fn one_answer_of_the_registry_is_enough_for_each_member() {
 #[test]
 fn no_member_withdraws_what_a_backup_origin_lacks() {
     let _alone = ONE_TEST.lock();
-    let index = KIND.root() + KIND.index_path().expect("an index");
     for pick in 0..MEMBERS {
-        let mut run = site_with_kept_crate();
-        run.site.edits.insert(Setting::FurtherOrigin);
-        run.site.activate(Activation::Reload).expect("a reload");
-        KIND.publish(&run.site.service, &BTreeSet::from([NEWEST]));
-        let mut service = run.site.service.state();
-        let old_index = service.documents[&index].clone();
-        service.documents.insert(format!("{SPARE_PATH}{index}"), old_index);
-        service.is_down = true;
-        drop(service);
+        let run = site_with_lagging_backup("text/plain");
         assert_eq!(yanked_at(&run, pick), BTreeSet::new(), "at {pick}");
     }
+}
+
+#[test]
+fn a_stored_index_without_an_etag_does_not_pass_for_the_one_that_is_arriving() {
+    let _alone = ONE_TEST.lock();
+    for pick in 0..MEMBERS {
+        let run = site_with_lagging_backup(SNAPSHOT_TYPE);
+        run.view(pick, BTreeSet::new()).expect("a view");
+        run.site.timeline.pass(AFTERMATH);
+        run.site.service.state().is_down = false;
+        run.site.service.state().held_part = Some(HeldPart::Body);
+        let view = run.spawn(pick, |node| View::of(node, KIND, BTreeSet::new()));
+        run.site.timeline.pass(NAME_LIFETIME / 8);
+        run.site.service.state().end_delay();
+        run.end(view).expect("a view");
+        // In an outage, nothing can correct the records.
+        run.site.service.state().is_down = true;
+        run.site.service.state().documents.retain(|path, _| !path.starts_with(SPARE_PATH));
+        run.site.timeline.pass(2 * NAME_LIFETIME);
+        assert_eq!(yanked_at(&run, pick), BTreeSet::new(), "at {pick}");
+    }
+}
+
+/// The registry is down, and its backup's index lacks the newest version.
+fn site_with_lagging_backup(media_type: &'static str) -> Run {
+    let mut run = site_with_kept_crate();
+    run.site.edits.insert(Setting::FurtherOrigin);
+    run.site.activate(Activation::Reload).expect("a reload");
+    let path = KIND.root() + KIND.index_path().expect("an index");
+    KIND.publish(&run.site.service, &BTreeSet::from([NEWEST]));
+    let bytes = run.site.service.state().documents[&path].bytes.clone();
+    KIND.publish(&run.site.service, &BTreeSet::new());
+    let mut service = run.site.service.state();
+    service.documents.insert(format!("{SPARE_PATH}{path}"), Document { media_type, bytes });
+    service.is_down = true;
+    drop(service);
+    run
 }
 
 /// The index is stale at each member.

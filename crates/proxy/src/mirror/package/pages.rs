@@ -286,11 +286,9 @@ impl PackagePages<'_> {
         let path = self.lookup.node_path();
         let stored =
             reader.get_stored(&path, MirrorStep::Whole).await.and_then(PageSource::current);
-        // While a new version arrives, the cache still has the previous one.
-        if stored
-            .as_ref()
-            .is_some_and(|stored| stored.version.is_none() || stored.version.as_ref() == planned)
-        {
+        // While a new version arrives, the cache still has the previous one. Only an `ETag` tells them apart.
+        let planned = planned.filter(|version| matches!(version, SourceVersion::Current(_)));
+        if stored.as_ref().is_some_and(|stored| stored.version.as_ref() == planned) {
             return stored;
         }
         let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
