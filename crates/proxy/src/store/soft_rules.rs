@@ -7,9 +7,9 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 
-/// Maximum number of soft purge rules.
+/// Maximum number of rules for pointers, and separately of other rules.
 const MAX_RULES: usize = 1024;
-/// Maximum total length of the keys, prefixes and tags in all soft purge rules.
+/// Maximum total length of the keys, prefixes and tags in each of these two groups.
 const MAX_BYTES: usize = 256 * 1024;
 /// How far in the future a soft purge's timestamp may be. A later timestamp comes from a wrong clock and is reset, because it would keep
 /// the matching responses stale until that time.
@@ -54,34 +54,25 @@ impl SoftPurgeRules {
         self.merge_oldest();
     }
 
-    /// Removes the oldest soft purge rules until the rest fit `MAX_RULES` and `MAX_BYTES`. No purge is lost, because a broader catch-all
-    /// rule takes over each removed rule's timestamp.
+    /// Removes the oldest rules of each group until the rest fit `MAX_RULES` and `MAX_BYTES`. No purge is lost, because a broader catch-all
+    /// rule takes over each removed rule's timestamp. Each group has its own, so that its purges do not widen those of the other.
     fn merge_oldest(&mut self) {
         loop {
             let catch_all_ms = self.all;
             for rules in [&mut self.keys, &mut self.prefixes, &mut self.tags] {
                 rules.retain(|_, purged_ms| *purged_ms > catch_all_ms);
             }
-            let bytes: usize = self.all_rules().map(|(text, _)| text.len()).sum();
-            if self.all_rules().count() <= MAX_RULES && bytes <= MAX_BYTES {
-                return;
-            }
-            // First fold the rules for mirrors' mutable resources into a catch-all of their own. Writes through a mirror create these
-            // rules, and must not make unrelated responses stale.
-            let pointer_rules = self.prefixes.iter().filter(|(text, _)| {
-                text.strip_prefix(POINTER_RULE_PREFIX).is_some_and(|url| !url.is_empty())
-            });
-            if let Some((purged_ms, text)) =
-                pointer_rules.map(|(text, purged_ms)| (*purged_ms, text.clone())).min()
-            {
-                self.prefixes.remove(&text);
-                let all_pointers_ms =
-                    self.prefixes.entry(POINTER_RULE_PREFIX.to_owned()).or_default();
-                *all_pointers_ms = purged_ms.max(*all_pointers_ms);
-                continue;
-            }
-            self.all =
-                self.all_rules().map(|(_, purged_ms)| *purged_ms).min().unwrap_or(catch_all_ms);
+            let others = self.prefixes.iter().filter(|(text, _)| !is_for_pointers(text));
+            let others = self.keys.iter().chain(&self.tags).chain(others);
+            let Some((_, purged_ms)) = oldest_if_too_many(others) else { break };
+            self.all = purged_ms;
+        }
+        while let Some((text, purged_ms)) =
+            oldest_if_too_many(self.prefixes.iter().filter(|(text, _)| is_for_pointers(text)))
+        {
+            self.prefixes.remove(&text);
+            let all_pointers_ms = self.prefixes.entry(POINTER_RULE_PREFIX.to_owned()).or_default();
+            *all_pointers_ms = purged_ms.max(*all_pointers_ms);
         }
     }
 
@@ -135,6 +126,23 @@ impl SoftPurgeRules {
     }
 }
 
+fn is_for_pointers(prefix: &str) -> bool {
+    prefix.starts_with(POINTER_RULE_PREFIX)
+}
+
+/// Returns the oldest rule of a group that exceeds a limit. The catch-all rule for pointers is passed over.
+fn oldest_if_too_many<'a>(
+    group: impl Iterator<Item = (&'a String, &'a u64)> + Clone,
+) -> Option<(String, u64)> {
+    let bytes: usize = group.clone().map(|(text, _)| text.len()).sum();
+    if group.clone().count() <= MAX_RULES && bytes <= MAX_BYTES {
+        return None;
+    }
+    let narrow_rules = group.filter(|(text, _)| *text != POINTER_RULE_PREFIX);
+    let (text, purged_ms) = narrow_rules.min_by_key(|(_, purged_ms)| **purged_ms)?;
+    Some((text.clone(), *purged_ms))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,6 +161,22 @@ mod tests {
             (rules.newest_by_prefix(&format!("{POINTER_RULE_PREFIX}1/")), rules.all),
             (3, 0)
         );
+    }
+
+    #[test]
+    fn rules_for_pointers_and_other_rules_do_not_widen_each_other() {
+        let pointers = |name: u64| format!("{POINTER_RULE_PREFIX}{name}/");
+        let mut rules = SoftPurgeRules::default();
+        let full = MAX_RULES as u64;
+        for time in 1..=full {
+            rules.add(&Purge::Key(time.to_string()), time);
+        }
+        for time in full + 1..=2 * full {
+            rules.add(&Purge::Prefix(pointers(time)), time);
+        }
+        assert_eq!((rules.newest_by_prefix(&pointers(0)), rules.all), (0, 0));
+        rules.add(&Purge::Tag("t".into()), 3 * full);
+        assert_eq!((rules.newest_by_prefix(&pointers(0)), rules.all), (0, 1));
     }
 
     #[test]
