@@ -43,6 +43,42 @@ fn a_tarball_that_one_member_fetches_ahead_is_fetched_once_for_all() {
 }
 
 #[test]
+fn a_member_fetches_ahead_by_a_relayed_page_that_has_aged_at_the_registrys_cdn() {
+    let registry = Origin::start();
+    let publish = |name: &str, needed: &[String], readme: &str| {
+        let dependencies: Value = needed.iter().map(|name| (name, "^1")).collect();
+        let dist = json!({ "tarball": format!("{}/{name}/-/{name}-1.0.0.tgz", registry.url()) });
+        let version = json!({ "version": "1.0.0", "dependencies": dependencies, "dist": dist });
+        let page = json!({
+            "name": name, "dist-tags": { "latest": "1.0.0" }, "versions": { "1.0.0": version }, "readme": readme,
+        });
+        let reply = Reply::ok(page.to_string()).with("content-type: application/json");
+        let reply = reply.with("etag: \"1\"").with("cache-control: max-age=300").with("age: 10");
+        registry.answers(&format!("/{name}"), [reply]);
+    };
+    let names = |word: &str| (0..FIRST).map(|number| format!("{word}{number}")).collect::<Vec<_>>();
+    let [expected, long, needed] = ["expected", "long", "needed"].map(names);
+    publish("app", &expected, "");
+    // A member only relays a page of this length.
+    let readme: String = (0..4000_u32).map(|number| sha256(&number.to_le_bytes())).collect();
+    for number in 0..FIRST {
+        publish(&expected[number], &[], "");
+        publish(&long[number], &needed[number..=number], &readme);
+        publish(&needed[number], &[], "");
+    }
+    let config = config(&format!("[[route]]\nmirror = 'npm'\norigin = '{}'\n", registry.url()));
+    let nodes = Nodes::start_as(3, &["--config", config.path().to_str().unwrap()], Vec::new());
+    nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
+    for name in ["app".to_owned()].iter().chain(&expected).chain(&long) {
+        assert_eq!(nodes.get(0, &format!("/npm/{name}"), &[]).status, 200);
+        wait_until_idle(&nodes);
+    }
+    for name in needed {
+        assert_eq!(registry.asked(&format!("/{name}")).len(), 1, "{name}");
+    }
+}
+
+#[test]
 fn a_member_reads_a_relayed_index_into_a_table_once() {
     assert_eq!(most_reads_of_index(0), 1);
 }

@@ -30,7 +30,7 @@ use crate::mirror::kept::decode_audit;
 use crate::mirror::lookup::{ResourceLookup, locate};
 use crate::mirror::responses::answer_without_origin;
 use crate::origin::accounts::{BACKGROUND_HEADER, mark_as_background};
-use crate::reason::Reason;
+use crate::origin::source::SecondHand;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parse_header};
@@ -398,9 +398,10 @@ fn is_download(response: &ProxyResponse) -> bool {
         && !is_hit_of_owner(response)
 }
 
-/// Another member does not report where its response is from, but only a stored one needs an `Age`.
+/// Neither sign is enough: the response of a backup origin is second-hand too, and that of a CDN has an `Age`.
 fn is_hit_of_owner(response: &ProxyResponse) -> bool {
-    response.result.reason == Some(Reason::OtherMember) && response.head.headers().contains_key(AGE)
+    response.head.extensions().get::<SecondHand>().is_some()
+        && response.head.headers().contains_key(AGE)
 }
 
 /// Whether such a response, if fetched ahead, would spare the client's own request to the service.

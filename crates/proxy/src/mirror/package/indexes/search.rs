@@ -203,7 +203,7 @@ impl PackageIndexes {
             StatusClass::Denied => return Err(IndexReadError::Status(status)),
             _ => {}
         }
-        // Check `Age` too, because another member does not report whether its response came from its cache or from the origin.
+        // Check `Age` too, because another member, a centre or a CDN may have answered from its cache.
         let may_be_outdated = !served.waits_for_origin()
             || served == ProxyCacheOutcome::Joined
             || response.head.headers().contains_key(AGE);
