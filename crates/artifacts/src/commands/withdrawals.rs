@@ -16,7 +16,7 @@ use crate::keep::Keeps;
 use crate::ledger::{Requester, SiteLedger, mirror_of};
 use crate::package::withdrawals::WITHDRAWN_WARNING;
 
-/// How long the client of a page waits for the note. A note that is lost is made again after the service's next answer.
+/// How long a mirror waits for the note. A note that is lost is made again after the service's next answer.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Commits the withdrawals that the mirrors find.

@@ -176,10 +176,11 @@ fn a_404_that_a_failure_has_left_unconfirmed_counts_the_next_time() {
     for fields in [&[][..], &[("authorization", LOGIN)]] {
         let (registry, site) = start_with_stored(true);
         page(&site, PAGES[0], fields);
-        // The node confirms with two requests without a login: one through its cache, and one past it.
         let request_count = AtomicUsize::new(0);
-        registry.origin.decides("/registry/demo", move |_| {
-            let is_confirmation = matches!(request_count.fetch_add(1, Ordering::SeqCst), 1 | 2);
+        registry.origin.decides("/registry/demo", move |asked| {
+            // For a client with a login, the node also renews the public page in the background.
+            let is_confirmation = asked.field("straightway-background").is_none()
+                && request_count.fetch_add(1, Ordering::SeqCst) == 1;
             Reply::status(if is_confirmation { 503 } else { 404 })
         });
         refresh_pages(&site, fields);

@@ -9,6 +9,7 @@
 //!
 //! A [`PagePlan`] names the inputs of a page. It is cheap, and is made again whenever the cache changes. The page itself is made again only
 //! if its plan has changed.
+mod confirmations;
 mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -24,6 +25,7 @@ use straightway_mirrors::record::{
 };
 use straightway_mirrors::{ReleaseTable, Resource, Rewrite, StorageForm};
 
+use self::confirmations::Confirmations;
 use super::made_pages::{
     MadePage, MadePages, PagePlan, PagePurpose, PageSource, SourceVersion, versions_of,
 };
@@ -35,7 +37,7 @@ use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::{
-    HTML, NodePath, RecordReader, ResultCache, ReusePolicy, StepSource, TableCache, is_html,
+    HTML, NodePath, RecordReader, ResultCache, ReusePolicy, StepSource, is_html,
 };
 use crate::mirror::lookup::ResourceLookup;
 use crate::mirror::responses::to_stale_response;
@@ -62,15 +64,14 @@ pub(crate) struct PageCaches {
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
     unmodified_pages: BoundedTable<bool, 8192>,
-    /// For each page, the last contradiction with the records that the service was asked about.
-    settled_doubts: TableCache<(), { 4 << 20 }>,
+    confirmations: Confirmations,
 }
 
 /// The page of a package as one client gets it.
 #[derive(Clone, Copy)]
 pub(crate) struct PackagePages<'a> {
     pub(crate) lookup: &'a ResourceLookup<'a>,
-    pub(crate) caches: &'a PageCaches,
+    pub(crate) caches: &'a Arc<PageCaches>,
 }
 
 impl PageCaches {

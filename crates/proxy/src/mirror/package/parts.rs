@@ -25,7 +25,7 @@ pub(crate) struct Packages {
     pub(crate) indexes: Arc<PackageIndexes>,
     pub(crate) installs: Arc<InstallPrefetcher>,
     pub(crate) rules: Arc<VersionRules>,
-    pub(crate) pages: PageCaches,
+    pub(crate) pages: Arc<PageCaches>,
     pub(crate) version_documents: VersionDocuments,
 }
 
@@ -50,7 +50,7 @@ impl Packages {
             indexes,
             installs,
             rules,
-            pages: PageCaches::new(tables),
+            pages: Arc::new(PageCaches::new(tables)),
             version_documents: VersionDocuments::new(),
         }
     }

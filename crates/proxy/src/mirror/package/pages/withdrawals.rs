@@ -3,16 +3,16 @@
 //! Pages, `ls` and bundles then go by the record, so they agree in each form, on each member, and without the service. A stored page may
 //! be older than the record, so it only raises a doubt, which the service has to confirm.
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, DATE, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::record::{RecordReason, StoredRecord};
 use straightway_mirrors::{ReleaseTable, StorageForm};
-use tokio::time::timeout;
 
 use super::PackagePages;
+use super::confirmations::Occasion;
 use crate::changes::ChangeSnapshot;
 use crate::logged::LoggedResult as _;
 use crate::mirror::entries::{RecordReader, StepSource};
@@ -22,12 +22,9 @@ use crate::mirror::package::release_tables::with_weight;
 use crate::origin::source::SecondHand;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
-use crate::records::WithdrawalChange;
+use crate::records::{RecordSource, WithdrawalChange};
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::FromBackup;
-
-/// How long a client that could have a stored page waits for each answer that is to confirm a doubt.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The files for which a page contradicts their records.
 #[derive(Default, Hash)]
@@ -38,8 +35,18 @@ struct Doubts {
     needs_public_page: bool,
 }
 
+/// The work that settles [`Doubts`].
+#[derive(Default)]
+struct Inquiry {
+    /// The changes for which the service need not be asked again.
+    confirmed: Vec<WithdrawalChange>,
+    /// The pages to ask it for.
+    pages: Vec<MirrorRequest>,
+    expects_404: bool,
+}
+
 impl PackagePages<'_> {
-    /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was fetched again.
+    /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was renewed.
     /// `record_watch` has begun with the request.
     pub(crate) async fn note_withdrawals(
         &self,
@@ -63,7 +70,6 @@ impl PackagePages<'_> {
         }
         let headers = head.headers();
         let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
-        let results = self.caches;
         let listing = if self.is_gone(head, reason) {
             Some(Arc::new(ReleaseTable::gone()))
         } else if is_current_page(head, reason) {
@@ -91,64 +97,101 @@ impl PackagePages<'_> {
         if doubts.own.is_empty() && !doubts.needs_public_page {
             return false;
         }
-        // A slow service could not confirm in time what it has just sent. But a record that has changed meanwhile may be newer than that.
+        // The service need not confirm what it has just sent. But a record that has changed meanwhile may be newer than that.
         let is_confirmed = is_first_hand(head, served)
             && headers.contains_key(ETAG)
             && record_watch.is_some_and(ChangeSnapshot::is_unchanged);
-        let mut is_fetched = false;
-        let settle = async {
-            let mut is_answered = true;
-            if doubts.needs_public_page {
-                let mirror_request = MirrorRequest {
-                    credentials: None,
-                    index_entry: Arc::default(),
-                    ..self.lookup.mirror_request.clone()
-                };
+        let mut inquiry = Inquiry { expects_404: listing.is_gone, ..Inquiry::default() };
+        let own_page = &self.lookup.mirror_request;
+        if doubts.needs_public_page {
+            let index_entry = Arc::default();
+            inquiry.pages.push(MirrorRequest {
+                credentials: None,
+                index_entry,
+                ..own_page.clone()
+            });
+        }
+        let needs_own_page = !is_confirmed && !doubts.own.is_empty();
+        if needs_own_page {
+            inquiry.pages.push(own_page.clone());
+        } else if is_confirmed {
+            inquiry.confirmed = self.changes_by(&records, &listing).await;
+        }
+        // Each 404 behind a kept page is a new answer, although the page stays the same.
+        let is_stand_in = reason == Some(Reason::OriginError);
+        let occasion =
+            Occasion { id: (version, headers.get(DATE), &doubts), is_new_answer: is_stand_in };
+        let tasks = &self.lookup.entries.background;
+        let page_key = self.page_key();
+        let confirm = || self.confirmation(records.source.clone(), inquiry);
+        let is_settled =
+            self.caches.confirmations.run_once(tasks, &page_key, occasion, confirm).await;
+        is_settled && needs_own_page && !is_stand_in
+    }
+
+    /// Returns a task that has the ledger follow the service without the client. It yields whether that has worked for all pages.
+    fn confirmation(
+        &self,
+        source: Arc<dyn RecordSource>,
+        inquiry: Inquiry,
+    ) -> BoxFuture<'static, bool> {
+        let client = self.lookup.client_request;
+        let client_request = client.subrequest(Method::GET, client.headers.clone());
+        let entries = self.lookup.entries.clone();
+        let caches = self.caches.clone();
+        Box::pin(async move {
+            if !inquiry.confirmed.is_empty() {
+                source.note_withdrawals(client_request.route.clone(), inquiry.confirmed).await;
+            }
+            let mut is_settled = true;
+            for mirror_request in inquiry.pages {
                 let lookup = ResourceLookup {
+                    entries: &entries,
+                    client_request: &client_request,
                     mirror_request,
-                    source: self.lookup.source.clone(),
-                    ..*self.lookup
+                    source: StepSource::Cache,
                 };
-                let public_page = PackagePages { lookup: &lookup, ..*self };
-                is_answered = public_page.settle_doubts(&records).await;
+                let page = PackagePages { lookup: &lookup, caches: &caches };
+                is_settled &= page.settle_doubts(inquiry.expects_404).await.is_some();
             }
-            if is_confirmed {
-                self.follow(&records, &listing).await;
-            } else if !doubts.own.is_empty() {
-                is_fetched = true;
-                is_answered &= self.settle_doubts(&records).await;
-            }
-            // Each 404 behind a kept page is a new answer, although the page stays the same.
-            (is_answered || reason != Some(Reason::OriginError)).then_some(((), 0))
-        };
-        // A doubt may stay, so each is raised only once for each answer of the service.
-        let occasion = (version, headers.get(DATE), &doubts);
-        results.settled_doubts.find_or_make(self.page_key(), occasion, settle.boxed()).await;
-        is_fetched
+            is_settled
+        })
     }
 
-    /// Asks the service for the page, and has the ledger follow its answer. Returns whether there was one.
-    async fn settle_doubts(&self, records: &RecordReader<'_>) -> bool {
-        let Some(listing) = self.current_listing().await else { return false };
-        self.follow(records, &listing).await;
-        true
+    /// Asks the service for the page, and has the ledger follow its answer. Returns `None` if either fails.
+    async fn settle_doubts(&self, expects_404: bool) -> Option<()> {
+        let place = &self.lookup.mirror_request.located.place;
+        // The records come first, so that the answer cannot undo what is noted while it is on its way.
+        let records = RecordReader::load(self.lookup.reader(), place).await?;
+        let listing = self.current_listing(expects_404).await?;
+        let changes = self.changes_by(&records, &listing).await;
+        if changes.is_empty() {
+            return Some(());
+        }
+        let route = self.lookup.client_request.route.clone();
+        records.source.clone().note_withdrawals(route, changes).await;
+        let records = RecordReader::load(self.lookup.reader(), place).await?;
+        self.changes_by(&records, &listing).await.is_empty().then_some(())
     }
 
-    /// Returns what the service lists now. Also renews the stored page.
-    async fn current_listing(&self) -> Option<ReleaseTable> {
+    /// Returns what the service lists now. Also renews the stored page, unless that is kept and `expects_404`.
+    async fn current_listing(&self, expects_404: bool) -> Option<ReleaseTable> {
         let failure = "a withdrawal cannot be confirmed";
         let path = self.lookup.node_path();
         let reader = self.lookup.reader();
-        let fetch = reader.fetch(&path, MirrorStep::Whole);
-        let mut response = timeout(CONFIRM_TIMEOUT, fetch).await.ok()?.ok_or_log(failure)?;
-        // The cache does not revalidate a fresh page that has no validator, and hides a 404 behind a kept page.
-        if !is_first_hand(&response.head, response.result.served) {
-            drop(response);
-            let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-            let request = Arc::new(request);
-            let bypass = self.lookup.source.bypass(&self.lookup.entries.cache, &request);
-            response = timeout(CONFIRM_TIMEOUT, bypass).await.ok()?.ok_or_log(failure)?;
-        }
+        let ResourceLookup { entries, source, .. } = self.lookup;
+        let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+        // The cache hides a 404 behind a kept page, and does not revalidate a fresh page that has no validator.
+        let fetched = if expects_404 && entries.store.is_kept_anywhere(request.key()) {
+            None
+        } else {
+            Some(reader.fetch(&path, MirrorStep::Whole).await.ok_or_log(failure)?)
+        };
+        let fetched = fetched.filter(|it| is_first_hand(&it.head, it.result.served));
+        let response = match fetched {
+            Some(response) => response,
+            None => source.bypass(&entries.cache, &Arc::new(request)).await.ok_or_log(failure)?,
+        };
         if is_from_backup(&response.head) {
             None
         } else if is_not_found(&response.head) {
@@ -160,17 +203,17 @@ impl PackagePages<'_> {
         }
     }
 
-    /// Has the ledger follow a page that the service has just sent.
-    async fn follow(&self, records: &RecordReader<'_>, listing: &ReleaseTable) {
-        let mut changes = self.doubts(records, listing).await.own;
+    /// What the ledger has to note, if the service has just sent this page.
+    async fn changes_by(
+        &self,
+        records: &RecordReader<'_>,
+        listing: &ReleaseTable,
+    ) -> Vec<WithdrawalChange> {
         // A service may also answer 404 to a login that it has revoked.
         if listing.is_gone && self.lookup.mirror_request.credentials.is_some() {
-            changes.clear();
+            return Vec::new();
         }
-        if !changes.is_empty() {
-            let route = self.lookup.client_request.route.clone();
-            records.source.clone().note_withdrawals(route, changes).await;
-        }
+        self.doubts(records, listing).await.own
     }
 
     async fn doubts(&self, records: &RecordReader<'_>, listing: &ReleaseTable) -> Doubts {
