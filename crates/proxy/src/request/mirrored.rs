@@ -196,6 +196,11 @@ impl MirrorRequest {
         self.index_entry.get().is_some_and(|entry| entry.needs_login)
     }
 
+    /// The same request from a client without a login, for which the index may have another entry.
+    pub(crate) fn without_login(&self) -> Self {
+        Self { credentials: None, index_entry: Arc::default(), ..self.clone() }
+    }
+
     /// Adds the headers from which another cluster member can reconstruct this request.
     pub(crate) fn add_member_headers(&self, headers: &mut HeaderMap) {
         let step = match &self.step {

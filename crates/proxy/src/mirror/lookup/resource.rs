@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{FreshnessClass, HubRequest, Preset, StorageForm};
 
+use super::LateAnswer;
 use crate::cache::response::ProxyResponse;
 use crate::error::{ProxyError, miss_as_none};
 use crate::logged::LoggedResult as _;
@@ -238,7 +239,7 @@ impl<'a> ResourceLookup<'a> {
     }
 
     /// Sends the cache request for `step`, and falls back to a stale response if the origin times out or fails. Tries the client's own
-    /// cached response first, then the response for `anonymous_request`. After a timeout, the origin request continues in the background.
+    /// cached response first, then the response for `anonymous_request`. After a timeout, the origin request continues as a [`LateAnswer`].
     pub(super) async fn read_entry_or_stale(
         &self,
         step: MirrorStep,
@@ -254,9 +255,10 @@ impl<'a> ResourceLookup<'a> {
             Err(_) => {
                 match Box::pin(self.find_last_good(Some(&step), anonymous_request.as_ref())).await {
                     None => pending_response.await,
-                    Some(stored) => {
-                        self.entries.background.spawn(async move { drop(pending_response.await) });
-                        return Ok(stored);
+                    Some((step, mut stored)) => {
+                        let late = LateAnswer::spawn(&self.entries.background, pending_response);
+                        stored.head.extensions_mut().insert(late);
+                        return Ok((step, stored));
                     }
                 }
             }

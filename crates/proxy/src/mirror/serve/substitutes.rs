@@ -1,7 +1,6 @@
 //! Fallback responses for when the service fails or its response is unusable. [`SUBSTITUTES`] lists all fallbacks, and `explain` uses the
 //! same list.
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, poll_immediate};
@@ -18,14 +17,14 @@ use crate::mirror::hub::{Hub, ModelFallbacks};
 use crate::mirror::image::RecordedImage;
 use crate::mirror::kept::RecordRole;
 use crate::mirror::lookup::{
-    ResourceLookup, SUBSTITUTE_DELAY, indicates_outage, is_valid_for_all_clients,
+    LateAnswer, ResourceLookup, SUBSTITUTE_DELAY, indicates_outage, is_valid_for_all_clients,
 };
 use crate::mirror::package::{PackagePages, Packages, RecordedPackage, WrittenIndexes};
 use crate::mirror::responses::{GeneratedFromList, ResponseDependencies, local_response, stand_in};
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
 use crate::reason::Reason;
-use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::request::mirrored::MirrorStep;
 use crate::upstream::{OriginError, StatusClass};
 
 /// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
@@ -164,17 +163,19 @@ impl<'a> Substitutes<'a> {
                 biased;
                 result = response_future => result,
                 Some(substitute) = self.find_substitute(&SubstituteReason::Outage) => {
-                    self.continue_in_background();
+                    let late = self.continue_in_background();
+                    if self.may_differ_from_service() {
+                        self.pages().note_late_withdrawals(late);
+                    }
                     return Ok(substitute);
                 }
             }
         };
         if self.may_differ_from_service()
             && let Ok(response) = &result
-            && let outcome = (response.result.served, response.result.reason)
             && self
                 .pages()
-                .note_withdrawals(&response.head, outcome, record_watch.as_ref())
+                .note_withdrawals(&response.head, response.result, record_watch.as_ref())
                 .boxed()
                 .await
         {
@@ -422,11 +423,7 @@ impl<'a> Substitutes<'a> {
         if self.lookup.mirror_request.credentials.is_none() {
             return Ok(None);
         }
-        let mirror_request = MirrorRequest {
-            credentials: None,
-            index_entry: Arc::default(),
-            ..self.lookup.mirror_request.clone()
-        };
+        let mirror_request = self.lookup.mirror_request.without_login();
         let anonymous_lookup =
             ResourceLookup { mirror_request, source: self.lookup.source.clone(), ..*self.lookup };
         let response = Substitutes { lookup: &anonymous_lookup, ..*self }.answer().await?;
@@ -550,12 +547,11 @@ impl<'a> Substitutes<'a> {
         }
     }
 
-    /// Continues the request in the background, so that responses from a consistently slow service still get cached.
-    fn continue_in_background(&self) {
+    fn continue_in_background(&self) -> LateAnswer {
         let cache = self.lookup.entries.cache.clone();
         let request = self.lookup.request(self.lookup.first_steps().0, None);
         let response_future = self.lookup.source.clone().read_entry(cache, request);
-        self.lookup.entries.background.spawn(async move { drop(response_future.await) });
+        LateAnswer::spawn(&self.lookup.entries.background, response_future)
     }
 }
 

@@ -11,20 +11,22 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::record::{RecordReason, StoredRecord};
 use straightway_mirrors::{ReleaseTable, StorageForm};
 
-use super::PackagePages;
 use super::confirmations::Occasion;
+use super::{PackagePages, PageCaches};
+use crate::cache::response::CacheResult;
 use crate::changes::ChangeSnapshot;
 use crate::logged::LoggedResult as _;
-use crate::mirror::entries::{RecordReader, StepSource};
-use crate::mirror::lookup::ResourceLookup;
+use crate::mirror::entries::{MirrorEntries, RecordReader, StepSource};
+use crate::mirror::lookup::{LateAnswer, ResourceLookup};
 use crate::mirror::package::made_pages::{PageSource, SourceVersion};
 use crate::mirror::package::release_tables::with_weight;
 use crate::origin::source::SecondHand;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::records::{RecordSource, WithdrawalChange};
+use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::upstream::FromBackup;
+use crate::upstream::{FromBackup, StatusClass};
 
 /// The files for which a page contradicts their records.
 #[derive(Default, Hash)]
@@ -45,29 +47,54 @@ struct Inquiry {
     expects_404: bool,
 }
 
+/// An owned copy of a client's lookup of a page, for tasks that outlive the request.
+struct DetachedPage {
+    entries: Arc<MirrorEntries>,
+    caches: Arc<PageCaches>,
+    client_request: ProxyRequest,
+    mirror_request: MirrorRequest,
+    source: StepSource,
+}
+
+impl DetachedPage {
+    fn new(pages: PackagePages<'_>, mirror_request: MirrorRequest) -> Self {
+        let client = pages.lookup.client_request;
+        Self {
+            entries: pages.lookup.entries.clone(),
+            caches: pages.caches.clone(),
+            client_request: client.subrequest(Method::GET, client.headers.clone()),
+            mirror_request,
+            source: pages.lookup.source.clone(),
+        }
+    }
+
+    fn lookup(&self) -> ResourceLookup<'_> {
+        ResourceLookup {
+            entries: &self.entries,
+            client_request: &self.client_request,
+            mirror_request: self.mirror_request.clone(),
+            source: self.source.clone(),
+        }
+    }
+}
+
 impl PackagePages<'_> {
     /// Compares the service's answer with the records, if it is about a package's page. Returns whether the page was renewed.
     /// `record_watch` has begun with the request.
     pub(crate) async fn note_withdrawals(
         &self,
         head: &Response<()>,
-        (served, reason): (ProxyCacheOutcome, Option<Reason>),
+        CacheResult { served, reason, .. }: CacheResult,
         record_watch: Option<&ChangeSnapshot>,
     ) -> bool {
-        if self.lookup.client_request.is_offline()
-            || is_from_backup(head)
-            || !matches!(self.lookup.source, StepSource::Cache)
-            || !matches!(self.lookup.mirror_request.form(), StorageForm::Document(_))
-        {
+        if let Some(late) = head.extensions().get::<LateAnswer>() {
+            self.note_late_withdrawals(late.clone());
             return false;
         }
-        let place = &self.lookup.mirror_request.located.place;
-        let Some(records) = RecordReader::load(self.lookup.reader(), place).await else {
-            return false;
-        };
-        if records.name.version.is_some() || self.described_by_page(&records).is_empty() {
+        if is_from_backup(head) {
             return false;
         }
+        let Some(records) = self.records_to_compare().await else { return false };
         let headers = head.headers();
         let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
         let listing = if self.is_gone(head, reason) {
@@ -104,12 +131,7 @@ impl PackagePages<'_> {
         let mut inquiry = Inquiry { expects_404: listing.is_gone, ..Inquiry::default() };
         let own_page = &self.lookup.mirror_request;
         if doubts.needs_public_page {
-            let index_entry = Arc::default();
-            inquiry.pages.push(MirrorRequest {
-                credentials: None,
-                index_entry,
-                ..own_page.clone()
-            });
+            inquiry.pages.push(own_page.without_login());
         }
         let needs_own_page = !is_confirmed && !doubts.own.is_empty();
         if needs_own_page {
@@ -129,30 +151,66 @@ impl PackagePages<'_> {
         is_settled && needs_own_page && !is_stand_in
     }
 
+    /// Runs [`Self::note_withdrawals`] in the background when `late` arrives. If a service is always slow, no client may see its answers.
+    pub(crate) fn note_late_withdrawals(&self, late: LateAnswer) {
+        let page = DetachedPage::new(*self, self.lookup.mirror_request.clone());
+        self.lookup.entries.background.spawn(async move {
+            let pages = PackagePages { lookup: &page.lookup(), caches: &page.caches };
+            pages.compare_late_answer(late).await;
+        });
+    }
+
+    async fn compare_late_answer(&self, late: LateAnswer) -> Option<()> {
+        // In an outage, only the pages with records may hold a task.
+        self.records_to_compare().await?;
+        let (head, result) = late.wait().await?;
+        let own_page = &self.lookup.mirror_request;
+        let is_refusal = StatusClass::from_status(head.status()) == StatusClass::Denied;
+        if is_refusal && own_page.credentials.is_some() {
+            // After a refusal in time, the client would have got the public page.
+            let page = DetachedPage::new(*self, own_page.without_login());
+            let pages = PackagePages { lookup: &page.lookup(), caches: &page.caches };
+            let public = pages.lookup.resolve_and_send().await;
+            let public = public.ok_or_log("an anonymous request has failed")?;
+            pages.note_withdrawals(&public.head, public.result, None).await;
+        } else {
+            self.note_withdrawals(&head, result, None).await;
+        }
+        Some(())
+    }
+
+    /// Returns the package's records, if the request is for a page of the service that should list some of them.
+    async fn records_to_compare(&self) -> Option<RecordReader<'_>> {
+        if self.lookup.client_request.is_offline()
+            || !matches!(self.lookup.source, StepSource::Cache)
+            || !matches!(self.lookup.mirror_request.form(), StorageForm::Document(_))
+        {
+            return None;
+        }
+        let place = &self.lookup.mirror_request.located.place;
+        let records = RecordReader::load(self.lookup.reader(), place).await?;
+        let is_page =
+            records.name.version.is_none() && !self.described_by_page(&records).is_empty();
+        is_page.then_some(records)
+    }
+
     /// Returns a task that has the ledger follow the service without the client. It yields whether that has worked for all pages.
     fn confirmation(
         &self,
         source: Arc<dyn RecordSource>,
         inquiry: Inquiry,
     ) -> BoxFuture<'static, bool> {
-        let client = self.lookup.client_request;
-        let client_request = client.subrequest(Method::GET, client.headers.clone());
-        let entries = self.lookup.entries.clone();
-        let caches = self.caches.clone();
+        let route = self.lookup.client_request.route.clone();
+        let pages: Vec<_> =
+            inquiry.pages.into_iter().map(|request| DetachedPage::new(*self, request)).collect();
         Box::pin(async move {
             if !inquiry.confirmed.is_empty() {
-                source.note_withdrawals(client_request.route.clone(), inquiry.confirmed).await;
+                source.note_withdrawals(route, inquiry.confirmed).await;
             }
             let mut is_settled = true;
-            for mirror_request in inquiry.pages {
-                let lookup = ResourceLookup {
-                    entries: &entries,
-                    client_request: &client_request,
-                    mirror_request,
-                    source: StepSource::Cache,
-                };
-                let page = PackagePages { lookup: &lookup, caches: &caches };
-                is_settled &= page.settle_doubts(inquiry.expects_404).await.is_some();
+            for page in pages {
+                let pages = PackagePages { lookup: &page.lookup(), caches: &page.caches };
+                is_settled &= pages.settle_doubts(inquiry.expects_404).await.is_some();
             }
             is_settled
         })
