@@ -18,11 +18,11 @@ const CLIENT_WAIT: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(super) struct Confirmations(BoundedTable<Arc<OnceLock<Confirmation>>, 8192>);
 
-/// What has raised a doubt. A doubt may stay, so each occasion has only one confirmation.
+/// What has raised a doubt. A doubt may stay, so only a new answer of the service repeats a confirmation.
 pub(super) struct Occasion<T> {
     /// The version of the page, and the doubt.
     pub(super) id: T,
-    /// Whether the service has just answered although `id` does not show it. A failed confirmation is then repeated.
+    /// Whether the service has just answered, which `id` need not show. Only a confirmation that still runs is then enough.
     pub(super) is_new_answer: bool,
 }
 
@@ -35,8 +35,8 @@ struct Confirmation {
 }
 
 impl Confirmations {
-    /// Starts `confirm` unless `occasion` has had its confirmation, and waits a while for either. The task yields whether it has settled
-    /// the doubt. Returns whether this call has started a task that has done so in time.
+    /// Starts `confirm` unless the last confirmation is enough for `occasion`, and waits a while for either. The task yields whether it
+    /// has settled the doubt. Returns whether this call has started a task that has done so in time.
     pub(super) async fn run_once<F: Future<Output = bool> + Send + 'static>(
         &self,
         tasks: &BackgroundTasks,
@@ -46,7 +46,7 @@ impl Confirmations {
     ) -> bool {
         let occasion_hash = self.0.hash_of(occasion.id);
         let is_enough = |last: &Confirmation| {
-            last.occasion_hash == occasion_hash && !(occasion.is_new_answer && last.has_failed())
+            last.occasion_hash == occasion_hash && !(occasion.is_new_answer && last.has_ended())
         };
         let shared = self.0.get_or_renew(page_key, |shared, _| shared.get().is_none_or(is_enough));
         let mut is_own = false;
@@ -73,9 +73,8 @@ impl Confirmation {
         Self { occasion_hash, client_deadline: Instant::now() + CLIENT_WAIT, is_settled }
     }
 
-    fn has_failed(&self) -> bool {
-        let has_ended = self.is_settled.has_changed().is_err();
-        has_ended && !*self.is_settled.borrow()
+    fn has_ended(&self) -> bool {
+        self.is_settled.has_changed().is_err()
     }
 
     /// Returns whether the task has succeeded in time.

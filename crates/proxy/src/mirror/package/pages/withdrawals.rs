@@ -139,10 +139,12 @@ impl PackagePages<'_> {
         } else if is_confirmed {
             inquiry.confirmed = self.changes_by(&records, &listing).await;
         }
-        // Each 404 behind a kept page is a new answer, although the page stays the same.
         let is_stand_in = reason == Some(Reason::OriginError);
-        let occasion =
-            Occasion { id: (version, headers.get(DATE), &doubts), is_new_answer: is_stand_in };
+        let occasion = Occasion {
+            id: (version, headers.get(DATE), &doubts),
+            // A kept page stays the same for each 404 behind it, and a 404 need not have a `Date`.
+            is_new_answer: is_stand_in || is_first_hand(head, served),
+        };
         let tasks = &self.lookup.entries.background;
         let page_key = self.page_key();
         let confirm = || self.confirmation(records.source.clone(), inquiry);
