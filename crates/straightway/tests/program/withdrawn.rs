@@ -325,6 +325,12 @@ fn a_private_version_is_withdrawn_for_the_login_that_had_it() {
         site.run(&["ls", "npm:"]).contains("withdrawn")
     };
     assert!(!is_named("Bearer less"));
+    // A 404 may mean a revoked login, so a second one would confirm nothing.
+    origin.otherwise(|_| Reply::status(404));
+    let page_requests = || origin.count(|asked| asked.field("authorization") == Some(LOGIN));
+    let requests_before = page_requests();
+    assert!(!is_named(LOGIN));
+    assert_eq!(page_requests(), requests_before + 1);
     origin.otherwise(private(false));
     assert!(is_named(LOGIN));
 }

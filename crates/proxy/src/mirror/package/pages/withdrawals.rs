@@ -137,7 +137,7 @@ impl PackagePages<'_> {
         if needs_own_page {
             inquiry.pages.push(own_page.clone());
         } else if is_confirmed {
-            inquiry.confirmed = self.changes_by(&records, &listing).await;
+            inquiry.confirmed.clone_from(&doubts.own);
         }
         let is_stand_in = reason == Some(Reason::OriginError);
         let occasion = Occasion {
@@ -224,14 +224,14 @@ impl PackagePages<'_> {
         // The records come first, so that the answer cannot undo what is noted while it is on its way.
         let records = RecordReader::load(self.lookup.reader(), place).await?;
         let listing = self.current_listing(expects_404).await?;
-        let changes = self.changes_by(&records, &listing).await;
+        let changes = self.doubts(&records, &listing).await.own;
         if changes.is_empty() {
             return Some(());
         }
         let route = self.lookup.client_request.route.clone();
         records.source.clone().note_withdrawals(route, changes).await;
         let records = RecordReader::load(self.lookup.reader(), place).await?;
-        self.changes_by(&records, &listing).await.is_empty().then_some(())
+        self.doubts(&records, &listing).await.own.is_empty().then_some(())
     }
 
     /// Returns what the service lists now. Also renews the stored page, unless that is kept and `expects_404`.
@@ -263,19 +263,6 @@ impl PackagePages<'_> {
         }
     }
 
-    /// What the ledger has to note, if the service has just sent this page.
-    async fn changes_by(
-        &self,
-        records: &RecordReader<'_>,
-        listing: &ReleaseTable,
-    ) -> Vec<WithdrawalChange> {
-        // A service may also answer 404 to a login that it has revoked.
-        if listing.is_gone && self.lookup.mirror_request.credentials.is_some() {
-            return Vec::new();
-        }
-        self.doubts(records, listing).await.own
-    }
-
     async fn doubts(&self, records: &RecordReader<'_>, listing: &ReleaseTable) -> Doubts {
         let has_login = self.lookup.mirror_request.credentials.is_some();
         let scope = self.lookup.client_request.route.key_scope();
@@ -297,6 +284,8 @@ impl PackagePages<'_> {
                     (false, true) => listing.has_published(&artifact.version),
                     // Earlier releases noted no readers. A private package may answer 404 here.
                     (false, false) => file.readers.is_unknown() && !listing.is_gone,
+                    // A service may also answer 404 to a login that it has revoked.
+                    (true, _) if listing.is_gone => false,
                     (true, is_imported) => {
                         !is_imported
                             && !file.readers.is_unknown()
