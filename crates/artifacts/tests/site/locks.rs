@@ -2,8 +2,10 @@
 //!
 //! These have steps of their own, because the other scenarios judge a package by its tag, and these kinds have none.
 mod directed;
+mod hindrances;
 mod refresh;
 mod rules;
+mod steps;
 mod view;
 mod withdrawals;
 
@@ -17,7 +19,7 @@ use straightway_artifacts::commands::PruneRequest;
 use straightway_artifacts::warm::{KeepDuration, Keeper as _};
 use straightway_testing::{Random, rounds};
 
-use self::refresh::Refresher;
+use self::steps::{Step, generate, generate_with_hindrances};
 use self::view::View;
 use crate::node::commands::{CommandResult, targets_in};
 use crate::node::routes::{NAME_LIFETIME, NODE_HOST};
@@ -25,49 +27,14 @@ use crate::node::start::Node;
 use crate::oracle::judge::{Invariant, Violation};
 use crate::run::{AFTERMATH, NOTICE_TIME};
 use crate::scenario::setting::Setting;
-use crate::scenario::{Activation, CatchUp, Pick, Setup};
+use crate::scenario::{Activation, Pick, Setup};
 use crate::site::Site;
 use crate::world::packages::{LockKind, Package};
-use crate::world::service::HeldPart;
 use crate::world::time::Task;
 use crate::{offline_site, search_with};
 
 /// The bundle of each version, once [`prepare_bundles`] has made it.
 static BUNDLES: Mutex<BTreeMap<Package, Bytes>> = Mutex::new(BTreeMap::new());
-
-#[derive(Debug, Clone, Copy)]
-enum Step {
-    /// `warm --keep forever` of the lock with the versions up to this one.
-    Keep(Pick, Package),
-    /// `warm --keep 0` of that lock.
-    Release(Pick, Package),
-    Import(Pick, Package),
-    /// Two members import at once.
-    ImportBoth(Pick, Package, Package),
-    Remove(Pick, Package),
-    /// `prune --keep-last 1`, which spares what a lock holds.
-    Prune(Pick),
-    /// `export --file` of the lock of one version, with the right hash and with that of another.
-    Export(Pick, Package),
-    /// A client downloads the version.
-    Pull(Pick, Package),
-    Withdraw(Package),
-    /// The service withdraws the version or offers it again. `purge --soft` of the package then spares clients the wait for that change.
-    Refresh(Pick, Package),
-    /// The same, an import or an upload, while the service holds back the old index and the old 404 from clients of each member.
-    Overtake(Pick, Package, Refresher, HeldPart),
-    /// GitHub has other bytes for a kept asset, until its next release.
-    Replace(Package),
-    /// The operator denies the version, and lifts that again.
-    Deny(Package),
-    /// The operator sets `min_age` for crates, and lifts that again.
-    MinAge,
-    /// The member stays down if the others are a majority.
-    Kill(Pick),
-    Return(CatchUp),
-    Restart,
-    Flood,
-}
 
 struct Run {
     kind: LockKind,
@@ -86,13 +53,24 @@ fn kept_locks_install_in_the_scenarios_of_seeds() {
     search_with(rounds(18, 180), |seed| {
         let kind =
             LockKind::ALL[usize::try_from(seed).expect("a small seed") % LockKind::ALL.len()];
-        let (setup, steps) = generate(seed, kind);
+        let random = &mut Random::new(seed);
+        let is_offline = random.one_in(2);
+        let (setup, steps) = generate(random, kind, is_offline);
         prepare_bundles(kind);
         let mut run = Run::start(kind, setup);
         if Random::new(!seed).one_in(3) {
             run.make_private();
         }
         run.take_all(&steps)
+    });
+}
+
+#[test]
+fn withdrawals_are_noted_despite_hindrances_in_the_scenarios_of_seeds() {
+    search_with(rounds(4, 100), |seed| {
+        let (setup, steps) = generate_with_hindrances(&mut Random::new(seed));
+        prepare_bundles(LockKind::Cargo);
+        Run::start(LockKind::Cargo, setup).take_all(&steps)
     });
 }
 
@@ -110,40 +88,6 @@ fn prepare_bundles(kind: LockKind) {
         let bundle = source.end(exporting).expect("an export");
         BUNDLES.lock().insert(version, bundle.bytes);
     }
-}
-
-fn generate(seed: u64, kind: LockKind) -> (Setup, Vec<Step>) {
-    let random = &mut Random::new(seed);
-    let is_offline = random.one_in(2);
-    let setup = Setup { is_offline, ..offline_site(random.one_of(&[1, 1, 2, 3, 3, 4])) };
-    let step = |number| {
-        let pick = random.one_of(&[0, 1, 2, 3]);
-        let [version, other] = [(); 2].map(|()| Package(kind, random.one_of(&[0, 1, 2])));
-        match random.below(if number < 2 { 4 } else { 24 }) {
-            0..3 if !is_offline => Step::Keep(pick, version),
-            0..3 => Step::ImportBoth(pick, version, other),
-            3 => Step::Import(pick, version),
-            4 | 5 if !is_offline => Step::Withdraw(version),
-            6 if !is_offline => Step::Release(pick, version),
-            7 if !is_offline => Step::Pull(pick, version),
-            4..=8 => Step::Remove(pick, version),
-            9 => Step::Prune(pick),
-            10 | 11 => Step::Kill(pick),
-            12 => Step::Return(random.one_of(&[CatchUp::ByLog, CatchUp::BySnapshot])),
-            13 => Step::Restart,
-            14 => Step::Flood,
-            15 if kind == LockKind::GitHub && !is_offline => Step::Replace(version),
-            15 if kind == LockKind::Cargo => Step::MinAge,
-            16 | 17 => Step::Export(pick, version),
-            18 | 19 => Step::Deny(version),
-            22 | 23 if !is_offline => {
-                let refresher = random.one_of(&Refresher::ALL);
-                Step::Overtake(pick, version, refresher, random.one_of(&HeldPart::ALL))
-            }
-            _ => Step::Refresh(pick, version),
-        }
-    };
-    (setup, (0..8).map(step).chain([Step::Return(CatchUp::ByLog)]).collect())
 }
 
 fn lock_up_to(last: Package) -> impl Iterator<Item = Package> {
@@ -229,6 +173,9 @@ impl Run {
             Step::Refresh(pick, version) => refresh::change_and_purge_softly(self, pick, version)?,
             Step::Overtake(pick, version, refresher, part) => {
                 refresh::overtake_fetches(self, pick, version, refresher, part)?;
+            }
+            Step::Hinder(client, change, hindrance) => {
+                hindrances::change_despite(self, client, change, hindrance)?;
             }
             Step::Replace(version) => self.replace_for_a_while(version)?,
             Step::Deny(version) => rules::deny_for_a_while(self, version)?,
@@ -449,27 +396,31 @@ impl Run {
         if !(&view.partly_served - &fetched).is_disjoint(&self.removed) {
             return Err(Invariant::RemovedStaysGone);
         }
-        // The service cannot withdraw a version that only an import has brought.
-        let is_marked = |(version, lock): &(Package, Option<Package>)| {
-            lock.is_none()
-                || view.listed[version] == self.withdrawn.contains(version)
-                || self.holds.contains(&(*version, None))
-        };
         let published = self.kind.packages().filter(|version| !self.withdrawn.contains(version));
         let has_right_index = match self.kind {
             LockKind::GitHub => true,
             _ if is_offline => view.listed.keys().eq(&view.served),
             // The last page stands in for that of a crate without versions.
             LockKind::Cargo if is_down || self.withdrawn.len() == self.kind.packages().count() => {
-                self.holds.iter().all(is_marked)
+                self.marks_withdrawals(&view.listed)
             }
             LockKind::Cargo => {
-                self.holds.iter().all(is_marked)
+                self.marks_withdrawals(&view.listed)
                     && view.listed.keys().eq(&(&published.collect() | &kept))
             }
             _ => is_down || view.listed.keys().copied().eq(published),
         };
         if has_right_index { Ok(()) } else { Err(Invariant::ViewsAgree) }
+    }
+
+    /// The kept versions that no import has brought. The service cannot withdraw the others.
+    fn kept_from_service(&self) -> impl Iterator<Item = Package> {
+        self.kept().into_iter().filter(|version| !self.holds.contains(&(*version, None)))
+    }
+
+    fn marks_withdrawals(&self, listed: &BTreeMap<Package, bool>) -> bool {
+        self.kept_from_service()
+            .all(|version| listed.get(&version) == Some(&self.withdrawn.contains(&version)))
     }
 
     fn view(&self, pick: Pick, wanted: BTreeSet<Package>) -> Result<View, Violation> {

@@ -150,7 +150,7 @@ pub(super) fn overtake_fetches(
     )
 }
 
-fn withdraw_or_offer(run: &mut Run, version: Package) {
+pub(super) fn withdraw_or_offer(run: &mut Run, version: Package) {
     if !run.withdrawn.remove(&version) {
         run.withdrawn.insert(version);
     }

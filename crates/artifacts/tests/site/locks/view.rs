@@ -39,16 +39,8 @@ impl View {
             Some(path) => download(&node, kind, path).await,
             None => None,
         };
-        let mut listed = BTreeMap::new();
-        let text = index.clone().map(String::from_utf8).transpose()?;
-        for mut row in text.map_or_default(|text| kind.rows_in(&text)) {
-            let is_yanked = take_yank(&mut row);
-            let package = kind.packages().find(|package| package.row() == row);
-            let package = package.ok_or_else(|| format!("the row {row} is wrong"))?;
-            if listed.insert(package, is_yanked).is_some() {
-                return Err(format!("{package:?} is listed twice").into());
-            }
-        }
+        let listed =
+            index.as_ref().map(|index| listed_in(kind, index)).transpose()?.unwrap_or_default();
         let highest = listed.keys().next_back().copied();
         let has_companion = has_companion(&node, kind, &index.unwrap_or_default(), highest).await;
         let mut view = Self {
@@ -76,6 +68,20 @@ impl View {
         }
         Ok(view)
     }
+}
+
+/// The versions in an index, with whether each is yanked. Fails for a wrong row.
+pub(super) fn listed_in(kind: LockKind, index: &[u8]) -> CommandResult<BTreeMap<Package, bool>> {
+    let mut listed = BTreeMap::new();
+    for mut row in kind.rows_in(str::from_utf8(index)?) {
+        let is_yanked = take_yank(&mut row);
+        let package = kind.packages().find(|package| package.row() == row);
+        let package = package.ok_or_else(|| format!("the row {row} is wrong"))?;
+        if listed.insert(package, is_yanked).is_some() {
+            return Err(format!("{package:?} is listed twice").into());
+        }
+    }
+    Ok(listed)
 }
 
 /// Undoes the changes with which a connected node marks a withdrawn crate. Returns whether it was marked.

@@ -3,31 +3,26 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::directed::connected_site;
+use super::hindrances::{Change, Client, Hindrance, USUAL_LATENCY, answer_after};
 use super::refresh::Refresher;
 use super::view::View;
 use super::{Run, Step};
 use crate::ONE_TEST;
-use crate::node::commands::CommandResult;
 use crate::node::routes::NAME_LIFETIME;
 use crate::run::AFTERMATH;
 use crate::scenario::setting::Setting;
 use crate::scenario::{Activation, Pick};
 use crate::world::packages::{LockKind, Package};
-use crate::world::service::{Document, HeldPart, SNAPSHOT_TYPE, SPARE_PATH};
-use crate::world::time::Task;
+use crate::world::service::{
+    Document, EXPIRED_LOGIN, GUEST_LOGIN, HeldPart, SNAPSHOT_TYPE, SPARE_PATH,
+};
 
 const KIND: LockKind = LockKind::Cargo;
 const NEWEST: Package = Package(KIND, 2);
 const MEMBERS: usize = 3;
 /// Long enough for all members to learn of a withdrawal, but not for the replicas of the index to be renewed.
 const COMMIT_TIME: Duration = Duration::from_millis(20);
-/// Some clients give up after ten seconds, of which the network needs a part.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(8);
-/// Longer than the node waits for any answer.
-const SILENCE: Duration = Duration::from_mins(3);
 
 #[test]
 fn each_member_notices_that_the_registry_has_dropped_a_crate() {
@@ -127,29 +122,15 @@ fn one_answer_of_the_registry_is_enough_for_each_member() {
 }
 
 #[test]
-fn a_slow_registry_confirms_a_dropped_crate_after_the_client_has_its_index() {
-    let _alone = ONE_TEST.lock();
-    // From four seconds on, the first client gets the stored index before the 404 has arrived.
-    for (latency_ms, clients) in [(3500, 1), (6000, 2)] {
-        for pick in 0..MEMBERS {
-            let mut run = site_with_kept_crate();
-            withdraw(&mut run, KIND.packages());
-            for _ in 0..clients {
-                let wait = wait_for_index(&run, pick, Duration::from_millis(latency_ms));
-                assert!(wait < CLIENT_PATIENCE, "{wait:?} at {pick}, with {latency_ms} ms");
-            }
-            run.site.service.state().is_down = true;
-            assert_eq!(yanked_at(&run, pick), run.withdrawn, "at {pick}, with {latency_ms} ms");
-        }
-    }
-}
-
-#[test]
 fn the_first_client_of_a_dropped_crate_waits_for_one_confirming_answer() {
     let _alone = ONE_TEST.lock();
     for pick in 0..MEMBERS {
         let mut run = site_with_kept_crate();
-        let view = view_of_dropped_crate(&mut run, pick);
+        withdraw(&mut run, KIND.packages());
+        run.site.service.state().held_part = Some(HeldPart::Head);
+        let view = run.spawn(pick, |node| View::of(node, KIND, BTreeSet::new()));
+        assert!(answer_after(&run, USUAL_LATENCY));
+        assert!(answer_after(&run, Duration::from_secs(2)));
         while answer_after(&run, Duration::from_secs(2)) {}
         run.site.service.state().end_delay();
         assert_eq!(yanked_in(run.end(view).expect("a view")), run.withdrawn, "at {pick}");
@@ -157,31 +138,44 @@ fn the_first_client_of_a_dropped_crate_waits_for_one_confirming_answer() {
 }
 
 #[test]
-fn a_dropped_crate_is_yanked_although_the_first_note_of_that_is_lost() {
+fn each_member_notes_a_dropped_crate_despite_each_hindrance() {
     let _alone = ONE_TEST.lock();
-    for pick in 0..MEMBERS {
-        let mut run = site_with_kept_crate();
-        let view = view_of_dropped_crate(&mut run, pick);
-        run.site.set_cut_off(pick, true);
-        run.site.service.state().end_delay();
-        drop(run.end(view));
-        run.site.timeline.pass(AFTERMATH);
-        run.site.set_cut_off(pick, false);
-        run.site.timeline.pass(AFTERMATH);
-        assert_eq!(yanked_at(&run, pick), run.withdrawn, "at {pick}");
+    for hindrance in Hindrance::ALL {
+        for pick in 0..MEMBERS {
+            let step = Step::Hinder(Client(pick, None), Change::DropCrate, hindrance);
+            site_with_kept_crate().passes(&[step]);
+        }
     }
 }
 
 #[test]
-fn a_dropped_crate_is_yanked_although_the_registry_never_answers_the_first_confirmation() {
+fn no_earlier_confirmation_stands_for_a_new_404_to_a_login() {
     let _alone = ONE_TEST.lock();
-    for pick in 0..MEMBERS {
-        let mut run = site_with_kept_crate();
-        let view = view_of_dropped_crate(&mut run, pick);
-        run.site.service.state().held_part = None;
-        run.end(view).expect("a view");
-        run.site.timeline.run_until(SILENCE, || false);
-        assert_eq!(yanked_at(&run, pick), run.withdrawn, "at {pick}");
+    let client = Client(0, Some(GUEST_LOGIN));
+    // The earlier one has failed.
+    let drop_crate = Step::Hinder(client, Change::DropCrate, Hindrance::Silence);
+    Run::start(KIND, connected_site(1)).passes(&[Step::Keep(0, NEWEST), drop_crate]);
+    // It has succeeded, and the login's stored index stands in for the 404.
+    let drop_version =
+        Step::Hinder(client, Change::Version(NEWEST), Hindrance::Latency(USUAL_LATENCY));
+    Run::start(KIND, connected_site(1)).passes(&[Step::Keep(0, NEWEST), drop_version, drop_crate]);
+}
+
+#[test]
+fn one_client_is_enough_although_the_registry_is_too_slow_for_it() {
+    let _alone = ONE_TEST.lock();
+    let hindrance = Hindrance::Latency(Duration::from_secs(6));
+    for change in [Change::Version(NEWEST), Change::DropCrate] {
+        for login in [None, Some(GUEST_LOGIN), Some(EXPIRED_LOGIN)] {
+            for (members, loses_index) in [(1, false), (1, true), (MEMBERS, true)] {
+                let mut run = Run::start(KIND, connected_site(members));
+                run.passes(&[Step::Keep(0, NEWEST)]);
+                if loses_index {
+                    (0..members).for_each(|member| lose_index(&run, member));
+                }
+                run.passes(&[Step::Hinder(Client(0, login), change, hindrance)]);
+            }
+        }
     }
 }
 
@@ -241,42 +235,6 @@ fn site_with_kept_crate() -> Run {
 fn withdraw(run: &mut Run, versions: impl IntoIterator<Item = Package>) {
     run.withdrawn.extend(versions);
     KIND.publish(&run.site.service, &run.withdrawn);
-}
-
-/// Returns how long a client waits if each answer of the registry takes `latency`, once the node has no more requests for it.
-fn wait_for_index(run: &Run, pick: Pick, latency: Duration) -> Duration {
-    run.site.service.state().held_part = Some(HeldPart::Head);
-    let url = KIND.root() + KIND.index_path().expect("an index");
-    let wait = run.spawn(pick, |node| async move {
-        let started = Instant::now();
-        node.download_at(&url).await.map(|_| started.elapsed())
-    });
-    while answer_after(run, latency) {}
-    run.site.service.state().end_delay();
-    run.site.finish(wait).expect("an end").expect("an index")
-}
-
-/// Drops the crate, and returns when the registry has answered a client's request and holds the confirming one.
-fn view_of_dropped_crate(run: &mut Run, pick: Pick) -> Task<CommandResult<View>> {
-    withdraw(run, KIND.packages());
-    run.site.service.state().held_part = Some(HeldPart::Head);
-    let view = run.spawn(pick, |node| View::of(node, KIND, BTreeSet::new()));
-    assert!(answer_after(run, COMMIT_TIME));
-    assert!(run.site.timeline.run_until(NAME_LIFETIME, || run.site.service.state().is_holding()));
-    view
-}
-
-/// Lets the registry's next answer through after `latency`, and holds the further ones. `false`: no request has come.
-fn answer_after(run: &Run, latency: Duration) -> bool {
-    let service = &run.site.service;
-    if !run.site.timeline.run_until(NAME_LIFETIME, || service.state().is_holding()) {
-        return false;
-    }
-    run.site.timeline.run_until(latency, || false);
-    let mut service = service.state();
-    service.end_delay();
-    service.held_part = Some(HeldPart::Head);
-    true
 }
 
 fn lose_index(run: &Run, member: usize) {

@@ -18,6 +18,8 @@ use super::wall_clock::simulated;
 pub(crate) const OPERATOR_LOGIN: &str = "Bearer operator";
 /// Another login with access to it, which may be revoked.
 pub(crate) const GUEST_LOGIN: &str = "Bearer guest";
+/// A login that the service refuses everywhere.
+pub(crate) const EXPIRED_LOGIN: &str = "Bearer expired";
 /// The login in a route's `credentials_file`. It has no access to the gated model.
 pub(crate) const ROUTE_LOGIN: &str = "Bearer route";
 /// The files of the hub's model that has the name of the own one.
@@ -265,6 +267,9 @@ impl ServiceState {
             && !self.is_down
         {
             return Reply::status(302).with(format!("location: {target}"));
+        }
+        if asked.field("authorization") == Some(EXPIRED_LOGIN) {
+            return self.hold_part_of(Reply::status(401));
         }
         if let Some(document) =
             self.documents.get(&*percent_decode_str(&asked.target).decode_utf8_lossy())
