@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 use straightway_ledger::{
     self as ledger, Action, Addition, ChangeStamp, Command, Discard, File, HistoryItem,
-    HistoryNote, HistoryTarget, Item, ItemId, Ledger, NamedDiscard, NewTag, Removal, TagEntry,
+    HistoryNote, HistoryTarget, HoldSelector, Item, ItemId, Ledger, NamedDiscard, NewTag, Removal,
+    TagEntry,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
@@ -79,7 +80,7 @@ impl Remover {
     ///
     /// # Errors
     /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if the name's branch or tag was kept but has since been lost or
-    /// moved, or an error from the cache or cluster.
+    /// moved or if another command keeps the version meanwhile, or an error from the cache or cluster.
     ///
     /// # Cancel safety
     /// The removal happens completely or not at all.
@@ -114,6 +115,7 @@ impl Remover {
             if !is_soft {
                 removal = Removal { as_of, ..removal_of(&ledger.read(), name, &mut plan) };
             }
+            refuse_if_overtaken(&ledger.read(), name, &removal)?;
             if !has_matches && !plan.candidates.is_empty() {
                 return Err(unclear_tag_error(name, &plan.candidates, is_tag_lost));
             }
@@ -291,6 +293,23 @@ fn unclear_tag_error(name: &ArtifactName, versions: &[String], is_lost: bool) ->
         "{name} is not removed, because {reason}; name a version that was kept by it: {}",
         versions.join(", ")
     ))
+}
+
+/// Fails if a version would lose its holds but stay, and has gained files since the scan began. The scan may have missed its record.
+fn refuse_if_overtaken(
+    ledger: &Ledger,
+    name: &ArtifactName,
+    removal: &Removal,
+) -> Result<(), KeepError> {
+    let released = removal.holds.iter().map(HoldSelector::item);
+    let mut staying =
+        released.filter(|id| !removal.items.contains(id)).filter_map(|id| ledger.item(id));
+    if staying.any(|item| item.has_file_unknown_to(&removal.as_of)) {
+        return Err(KeepError::Conflict(format!(
+            "another command has kept {name} meanwhile, so nothing was removed; try again"
+        )));
+    }
+    Ok(())
 }
 
 /// Converts `plan` into a ledger removal. The plan may be outdated by commit time, so the ledger makes the final decision on which keys are

@@ -3,10 +3,11 @@ use std::time::Duration;
 
 use crate::cluster::link::LongWork;
 use crate::node::commands::Outcome;
-use crate::scenario::{Command, HoldTime, Target};
+use crate::scenario::transfer::{Medium, TransferWay};
+use crate::scenario::{Command, HoldTime, Interruption, Step, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;
-use crate::{ONE_TEST, bundles, offline_site};
+use crate::{ONE_TEST, bundles, offline_site, passes};
 
 #[test]
 fn a_keep_fails_if_the_import_that_it_builds_on_is_removed_before_its_commit() {
@@ -26,4 +27,21 @@ fn a_keep_fails_if_the_import_that_it_builds_on_is_removed_before_its_commit() {
     assert!(matches!(&outcome, Outcome::Failed(why) if why.contains("removed")), "{outcome:?}");
     site.timeline.rest();
     assert!(site.download(0, version).is_err());
+}
+
+#[test]
+fn a_removal_of_leftovers_takes_all_or_nothing_of_the_import_that_overtakes_it() {
+    let [kept, removed] = [0, 2].map(|number| Repository::Image.version(number));
+    let forever = Some(HoldTime::Forever);
+    // Around these, the unfinished import has stored the files, but no record.
+    for events in 9..16 {
+        let import = Interruption::Run(0, Command::Import(removed, forever));
+        let steps = vec![
+            Step::Use(TransferWay { medium: Medium::Folder, verifies_exports: true }),
+            Step::Run(0, Command::Import(kept, forever)),
+            Step::Interrupt(0, Command::Import(removed, None), events, Interruption::Leave),
+            Step::Interrupt(0, Command::Remove(removed), 2, import),
+        ];
+        passes(offline_site(1), steps);
+    }
 }

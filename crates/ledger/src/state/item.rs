@@ -215,7 +215,8 @@ impl Item {
         self.files.entries().iter().map(|fact| fact.made_by.number).max().unwrap_or_default()
     }
 
-    pub(crate) fn has_file_unknown_to(&self, position: &VersionVector) -> bool {
+    /// Whether a file was added by a change that a ledger at `position` has not seen.
+    pub fn has_file_unknown_to(&self, position: &VersionVector) -> bool {
         self.files.unknown_to(position).next().is_some()
     }
 
