@@ -255,10 +255,16 @@ fn views_agree(seen: &Observation, version: Version) -> Result<(), Violation> {
     )?;
     // An export needs only the files, because the record is its list.
     match &seen.operator.export {
-        Some((exported, outcome)) if *exported == version => Invariant::ViewsAgree.demand(
-            outcome.is_ok() == seen.serves(version),
-            format_args!("{version:?} {served}, but export gives {outcome:?}"),
-        ),
+        Some((exported, outcome)) if *exported == version => {
+            let downloads: Vec<_> =
+                seen.present().map(|(_, view)| &view.downloads[&version]).collect();
+            Invariant::ViewsAgree.demand(
+                outcome.is_ok() == seen.serves(version),
+                format_args!(
+                    "clients get {downloads:?} for {version:?}, but export gives {outcome:?}"
+                ),
+            )
+        }
         _ => Ok(()),
     }
 }
