@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use straightway_mirrors::{HubRepository, HubRequest, ListedFile, is_commit};
+use straightway_mirrors::{Digest, HubRepository, HubRequest, ListedFile, is_commit};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
@@ -36,6 +36,8 @@ struct CommitList<'a> {
     cursors: BTreeSet<String>,
     next_cursors: BTreeSet<String>,
     is_recorded: bool,
+    /// Whether it is an own version, which is read only at its own paths.
+    is_own: bool,
 }
 
 /// The cache keys of a model repository, grouped by what they store.
@@ -78,6 +80,7 @@ pub(crate) async fn list_versions(
     for model in records.values() {
         let list = keys.lists.entry(model.version.clone()).or_default();
         list.is_recorded = true;
+        list.is_own = model.is_own;
         for file in &model.files {
             let content =
                 FileContent { len: Some(file.size), digest: Some(file.digest.clone()), etag: None };
@@ -108,9 +111,11 @@ pub(crate) async fn list_versions(
         for file in artifact.files.iter_mut().filter(|file| omitted_names.contains(&file.name)) {
             file.missing = file.missing.and(Some(MissingReason::NotChosen));
         }
-        let needed_keys =
-            artifact.files.iter().flat_map(|file| keys.keys_needed_for(&commit, file));
-        artifact.keys.extend(needed_keys.map(|key| key.key.clone()));
+        if !keys.is_own(&commit) {
+            let needed_keys =
+                artifact.files.iter().flat_map(|file| keys.keys_needed_for(&commit, file));
+            artifact.keys.extend(needed_keys.map(|key| key.key.clone()));
+        }
         versions.push(artifact);
     }
     let versions = drop_leftovers(repository, &keys, versions);
@@ -282,6 +287,10 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
+    fn is_own(&self, commit: &str) -> bool {
+        self.lists.get(commit).is_some_and(|list| list.is_own)
+    }
+
     /// Returns the cache keys of other revisions that `commit` needs in order to serve `file`. An unchanged file is stored only once, so
     /// its body may be under another revision's URL.
     ///
@@ -335,19 +344,30 @@ impl<'a> ModelKeys<'a> {
         let refers_to_commit =
             |revision: &String| *revision == commit || artifact.pointers.contains(revision);
         let folder = format!("{}/resolve/{commit}/", artifact.name.repository);
+        let is_own = self.is_own(commit);
         let unmeasured_files = |(file, content): (&String, &FileContent)| {
             let keys = self.files.get(file).map_or(&[][..], Vec::as_slice);
             let maps_to_file = |name_entry: &FileKey<'_>| {
                 is_in_commit(&name_entry)
-                    || content.digest.is_some() && name_entry.content.digest == content.digest
+                    || !is_own
+                        && content.digest.is_some()
+                        && name_entry.content.digest == content.digest
             };
             let encoded_name = utf8_percent_encode(file, DELIMITERS).to_string();
             let target = format!("{folder}{}", spelling::path(&encoded_name));
-            let has_body = keys.iter().any(|file_key| file_key.key.form() == KeyForm::Body);
-            let mut candidate_keys: Vec<_> = keys
-                .iter()
-                .filter(|file_key| file_key.key.form() == KeyForm::Body || !has_body)
-                .collect();
+            let mut candidate_keys: Vec<_> = keys.iter().collect();
+            // A mirror takes the body of another commit only by a digest that it can verify.
+            if !content.digest.as_ref().is_some_and(Digest::is_verifiable) {
+                let revisions: Vec<_> =
+                    keys.iter().filter(is_in_commit).map(|name| &name.revision).collect();
+                candidate_keys.retain(|file_key| {
+                    refers_to_commit(&file_key.revision) || revisions.contains(&&file_key.revision)
+                });
+            }
+            let is_body = |file_key: &&FileKey<'_>| file_key.key.form() == KeyForm::Body;
+            if candidate_keys.iter().any(is_body) {
+                candidate_keys.retain(is_body);
+            }
             // Try this version's own URLs first. The first complete body is used, and a version that has its own copy should not depend on
             // another version's.
             candidate_keys.sort_by_key(|file_key| !refers_to_commit(&file_key.revision));

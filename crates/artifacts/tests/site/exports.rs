@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use straightway_artifacts::commands::ExportRequest;
 use straightway_artifacts::warm::KeepDuration;
+use straightway_testing::rounds;
 
 use crate::node::commands::Outcome;
 use crate::scenario::{Command, HoldTime, Interruption, Setup, Step, Target};
@@ -79,5 +80,44 @@ fn a_version_that_is_kept_during_an_export_of_keeps_is_not_taken_without_its_fil
         let keep = Interruption::Run(0, import(Some(HoldTime::Forever)));
         let export = Step::Interrupt(0, Command::ExportKept, events, keep);
         passes(offline_site(1), vec![Step::Run(0, import(None)), export]);
+    }
+}
+
+#[test]
+fn an_export_borrows_from_another_version_only_what_clients_get_from_it() {
+    let _alone = ONE_TEST.lock();
+    // The two versions of each have the same last file.
+    let repositories = [
+        Repository::Own,
+        Repository::Xet,
+        Repository::Model,
+        Repository::Sibling,
+        Repository::Image,
+    ];
+    for repository in repositories.into_iter().take(rounds(3, usize::MAX)) {
+        bundles::prepare(&[repository]);
+        let versions = [0, 1].map(|number| repository.version(number));
+        for place in 0.. {
+            let site = Site::start(offline_site(1)).expect("a node");
+            for version in versions {
+                site.import(version);
+            }
+            let mut keys = site.keys(0);
+            keys.sort();
+            let Some(lost) = keys.get(place) else { break };
+            site.lose_keys(0, [lost.clone()]);
+            for version in versions {
+                let exporting = site.machines[0].spawn(|node| async move {
+                    node.export(version.name(), BTreeSet::new()).await.map(drop)
+                });
+                let export = site.finish(exporting).expect("an end");
+                let download = site.download(0, version);
+                assert_eq!(
+                    export.is_ok(),
+                    download.is_ok(),
+                    "{version:?} without {lost}: {export:?}, {download:?}"
+                );
+            }
+        }
     }
 }

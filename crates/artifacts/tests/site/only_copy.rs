@@ -109,6 +109,24 @@ fn a_removal_spares_a_name_only_while_a_damaged_version_needs_it() {
 }
 
 #[test]
+fn a_removal_spares_no_name_for_an_own_version_that_cannot_use_it() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare(&[Repository::Own]);
+    let site = Site::start(offline_site(1)).expect("a node");
+    let [removed, damaged] = [0, 1].map(|number| Repository::Own.version(number));
+    site.import(removed);
+    site.import(damaged);
+    let keys_of = |version: Version| {
+        site.keys(0).into_iter().filter(move |key| key.contains(&version.files()[1].path))
+    };
+    site.lose_keys(0, keys_of(damaged));
+    site.succeeds(0, Command::Remove(removed));
+    assert_eq!(keys_of(removed).next(), None);
+    site.succeeds(0, Command::Repair(damaged));
+    assert_eq!(site.download(0, damaged), Ok(()));
+}
+
+#[test]
 fn an_import_is_listed_after_the_later_pages_of_the_hubs_list_are_evicted() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&[Repository::Model]);
