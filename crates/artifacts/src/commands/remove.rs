@@ -80,7 +80,7 @@ impl Remover {
     ///
     /// # Errors
     /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if the name's branch or tag was kept but has since been lost or
-    /// moved or if another command keeps the version meanwhile, or an error from the cache or cluster.
+    /// moved or if files of the version are kept meanwhile, or an error from the cache or cluster.
     ///
     /// # Cancel safety
     /// The removal happens completely or not at all.
@@ -306,7 +306,7 @@ fn refuse_if_overtaken(
         released.filter(|id| !removal.items.contains(id)).filter_map(|id| ledger.item(id));
     if staying.any(|item| item.has_file_unknown_to(&removal.as_of)) {
         return Err(KeepError::Conflict(format!(
-            "another command has kept {name} meanwhile, so nothing was removed; try again"
+            "files of {name} were kept meanwhile, so nothing was removed; try again"
         )));
     }
     Ok(())
