@@ -31,17 +31,25 @@ fn a_keep_fails_if_the_import_that_it_builds_on_is_removed_before_its_commit() {
 
 #[test]
 fn a_removal_of_leftovers_takes_all_or_nothing_of_the_import_that_overtakes_it() {
-    let [kept, removed] = [0, 2].map(|number| Repository::Image.version(number));
     let forever = Some(HoldTime::Forever);
-    // Around these, the unfinished import has stored the files, but no record.
-    for events in 9..16 {
-        let import = Interruption::Run(0, Command::Import(removed, forever));
-        let steps = vec![
-            Step::Use(TransferWay { medium: Medium::Folder, verifies_exports: true }),
-            Step::Run(0, Command::Import(kept, forever)),
-            Step::Interrupt(0, Command::Import(removed, None), events, Interruption::Leave),
-            Step::Interrupt(0, Command::Remove(removed), 2, import),
-        ];
-        passes(offline_site(1), steps);
+    // Around these events, the unfinished import has stored the files, but no record. At its own event, `rm` waits for its scan.
+    let cases = [
+        (Repository::Image, 1, 9..16, 2),
+        (Repository::Package, 1, 11..15, 2),
+        (Repository::Image, 3, 31..33, 6),
+        (Repository::Model, 1, 10..15, 2),
+    ];
+    for (repository, members, import_events, removal_event) in cases {
+        let [kept, removed] = [0, 2].map(|number| repository.version(number));
+        for events in import_events {
+            let import = Interruption::Run(1, Command::Import(removed, forever));
+            let steps = vec![
+                Step::Use(TransferWay { medium: Medium::Folder, verifies_exports: true }),
+                Step::Run(0, Command::Import(kept, forever)),
+                Step::Interrupt(0, Command::Import(removed, None), events, Interruption::Leave),
+                Step::Interrupt(0, Command::Remove(removed), removal_event, import),
+            ];
+            passes(offline_site(members), steps);
+        }
     }
 }
